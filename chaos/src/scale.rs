@@ -9,7 +9,7 @@ use meridian_core::catalog::Mode;
 use meridian_core::config::InjectedBugs;
 
 use crate::sim::scenario::Topology;
-use crate::sim::scripted_cluster::{ScriptedCluster, ZoneTraffic};
+use crate::sim::wan_cluster::{WanCluster, ZoneTraffic};
 use crate::wan::requests::{KeyspaceSpec, benchmark_delay_ms, check, put};
 
 /// The duration of each of the idle and the loaded period, in seconds.
@@ -32,9 +32,9 @@ pub struct ScaleCost {
 }
 
 /// Returns the traffic since the last call.
-fn take_traffic(cluster: &mut ScriptedCluster) -> ZoneTraffic {
+fn take_traffic(cluster: &mut WanCluster) -> ZoneTraffic {
     let mut total = ZoneTraffic::default();
-    for pair in std::mem::take(&mut cluster.traffic).into_values() {
+    for pair in std::mem::take(&mut cluster.script.traffic).into_values() {
         total.messages += pair.messages;
         total.total_bytes += pair.total_bytes;
     }
@@ -47,7 +47,7 @@ pub fn measure(nodes_per_zone: u16, mode: Mode) -> Result<ScaleCost, String> {
         zones: 3,
         nodes_per_zone,
     };
-    let mut cluster = ScriptedCluster::new(topology, benchmark_delay_ms, InjectedBugs::default());
+    let mut cluster = WanCluster::new(topology, benchmark_delay_ms, InjectedBugs::default());
     let spec = KeyspaceSpec {
         mode,
         home: None,

@@ -8,7 +8,7 @@ use rand::RngCore;
 use super::requests::{KeyspaceSpec, benchmark_delay_ms, check, get, put, value_of};
 use crate::sim::rng::RngStreams;
 use crate::sim::scenario::Topology;
-use crate::sim::scripted_cluster::ScriptedCluster;
+use crate::sim::wan_cluster::WanCluster;
 
 const BITS_PER_S: u64 = 5_000_000;
 const IMPORT_KEYS: usize = 16;
@@ -37,7 +37,7 @@ pub struct BusyLinkResult {
 
 /// Imports into a keyspace of the given mode in the first zone, where one client sends the puts.
 pub fn measure(mode: Mode, bugs: InjectedBugs) -> Result<BusyLinkResult, String> {
-    let mut cluster = ScriptedCluster::new(Topology::THREE_BY_ONE, benchmark_delay_ms, bugs);
+    let mut cluster = WanCluster::new(Topology::THREE_BY_ONE, benchmark_delay_ms, bugs);
     let orders = KeyspaceSpec::SYNC.create(&mut cluster, "orders")?;
     let home = (mode != Mode::Async).then_some(0);
     let bulk = KeyspaceSpec {
@@ -48,10 +48,13 @@ pub fn measure(mode: Mode, bugs: InjectedBugs) -> Result<BusyLinkResult, String>
     }
     .create(&mut cluster, "bulk")?;
     for (from, to) in [(0, 1), (0, 2), (1, 0), (1, 2), (2, 0), (2, 1)] {
-        cluster.bandwidth.limit(from, to, BITS_PER_S, u64::MAX);
+        cluster
+            .script
+            .bandwidth
+            .limit(from, to, BITS_PER_S, u64::MAX);
     }
-    let (started_ms, elections) = (cluster.now_ms, cluster.elections);
-    cluster.traffic.clear();
+    let (started_ms, elections) = (cluster.now_ms, cluster.script.elections);
+    cluster.script.traffic.clear();
     let (mut missing, mut rng) = (Vec::new(), RngStreams::new(1).stream("import", 0));
     for key in (0..IMPORT_KEYS).map(|number| number.to_string()) {
         let mut value = vec![0; VALUE_BYTES];
@@ -82,8 +85,9 @@ pub fn measure(mode: Mode, bugs: InjectedBugs) -> Result<BusyLinkResult, String>
         result.slowest_ms = result.slowest_ms.max(cluster.now_ms - sent_ms);
         cluster.run(10);
     }
-    result.elections = cluster.elections - elections;
+    result.elections = cluster.script.elections - elections;
     let sent: usize = cluster
+        .script
         .traffic
         .values()
         .map(|traffic| traffic.total_bytes)

@@ -6,7 +6,7 @@ use meridian_core::config::InjectedBugs;
 
 use super::requests::{KeyspaceSpec, benchmark_delay_ms, check, get, put};
 use crate::sim::scenario::Topology;
-use crate::sim::scripted_cluster::ScriptedCluster;
+use crate::sim::wan_cluster::WanCluster;
 
 /// Time for which all zones write before the measurement, so that the leader can move.
 const WARM_UP_MS: u64 = 15_000;
@@ -25,7 +25,7 @@ pub struct ZoneLatencies {
 
 /// Measures a keyspace without a home zone, while every zone reads and writes.
 pub fn measure(topology: Topology, leases: ReadLeases) -> Result<ZoneLatencies, String> {
-    let mut cluster = ScriptedCluster::new(topology, benchmark_delay_ms, InjectedBugs::default());
+    let mut cluster = WanCluster::new(topology, benchmark_delay_ms, InjectedBugs::default());
     let keyspace = KeyspaceSpec {
         home: None,
         leases,
@@ -58,11 +58,7 @@ pub fn measure(topology: Topology, leases: ReadLeases) -> Result<ZoneLatencies, 
     check(&cluster).map(|()| latencies)
 }
 
-fn time_request(
-    cluster: &mut ScriptedCluster,
-    node: usize,
-    request: Request,
-) -> Result<u64, String> {
+fn time_request(cluster: &mut WanCluster, node: usize, request: Request) -> Result<u64, String> {
     let started_ms = cluster.now_ms;
     cluster
         .call(node, request)

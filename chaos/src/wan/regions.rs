@@ -7,7 +7,7 @@ use meridian_core::ids::KeyspaceId;
 use super::requests::{benchmark_delay_ms, check, put};
 use crate::sim::rng::MS;
 use crate::sim::scenario::Topology;
-use crate::sim::scripted_cluster::ScriptedCluster;
+use crate::sim::wan_cluster::WanCluster;
 
 /// The number of zones.
 pub const ZONES: u16 = 7;
@@ -43,12 +43,12 @@ fn delay_ms(from: usize, to: usize) -> u64 {
 }
 
 /// Starts the seven zones, and assigns them to their regions if `has_regions` is true.
-pub fn start(has_regions: bool) -> Result<ScriptedCluster, String> {
+pub fn start(has_regions: bool) -> Result<WanCluster, String> {
     let topology = Topology {
         zones: ZONES,
         nodes_per_zone: 1,
     };
-    let mut cluster = ScriptedCluster::new(topology, delay_ms, InjectedBugs::default());
+    let mut cluster = WanCluster::new(topology, delay_ms, InjectedBugs::default());
     for (zone, name) in cluster.catalog().zones.values().enumerate() {
         let region = has_regions.then(|| format!("region-{}", region_of(zone)));
         let change = WanChange::Region {
@@ -66,7 +66,7 @@ pub fn start(has_regions: bool) -> Result<ScriptedCluster, String> {
 /// Writes to one shard from all zones in rotation.
 pub fn measure(has_regions: bool) -> Result<RegionsResult, String> {
     let (mut cluster, zones) = (start(has_regions)?, usize::from(ZONES));
-    cluster.traffic.clear();
+    cluster.script.traffic.clear();
     for number in 0..WRITES {
         let write = put(
             &mut cluster,
@@ -80,11 +80,12 @@ pub fn measure(has_regions: bool) -> Result<RegionsResult, String> {
         cluster.run(WRITE_INTERVAL_MS);
     }
     cluster.run(500);
-    let lags: Option<Vec<u64>> = cluster.arrivals.spread_ns(zones).collect();
+    let lags: Option<Vec<u64>> = cluster.script.arrivals.spread_ns(zones).collect();
     let mut lags = lags.ok_or("a write has not reached all zones")?;
     lags.sort_unstable();
     let crossing = || {
         cluster
+            .script
             .traffic
             .iter()
             .filter(|((from, to), _)| region_of(*from) != region_of(*to))

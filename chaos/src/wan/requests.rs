@@ -12,7 +12,7 @@ use meridian_core::catalog::{Mode, Policy};
 use meridian_core::ids::KeyspaceId;
 
 use crate::sim::node::zone_id;
-use crate::sim::scripted_cluster::ScriptedCluster;
+use crate::sim::wan_cluster::WanCluster;
 
 /// Time in which a new keyspace elects its leaders and moves them to its home zone.
 const SETTLE_MS: u64 = 6_000;
@@ -50,7 +50,7 @@ impl KeyspaceSpec {
     };
 
     /// Creates the keyspace, and runs the cluster until its leaders have settled.
-    pub fn create(self, cluster: &mut ScriptedCluster, name: &str) -> Result<KeyspaceId, String> {
+    pub fn create(self, cluster: &mut WanCluster, name: &str) -> Result<KeyspaceId, String> {
         let create = KeyspaceCreate {
             name: name.to_owned(),
             shards: Some(self.shards),
@@ -65,12 +65,7 @@ impl KeyspaceSpec {
             read_leases: Some(self.leases),
             ..KeyspaceSettings::default()
         };
-        let response = cluster.call(
-            0,
-            KeyspaceChange::create(create)
-                .with_settings(settings)
-                .into(),
-        );
+        let response = cluster.call(0, KeyspaceChange::create(create).with_settings(settings));
         cluster.run(SETTLE_MS);
         match response {
             Ok(Response::KeyspaceCreated(id)) => Ok(id),
@@ -81,7 +76,7 @@ impl KeyspaceSpec {
 
 /// Returns an unconditional put with a new op id.
 pub fn put(
-    cluster: &mut ScriptedCluster,
+    cluster: &mut WanCluster,
     keyspace: KeyspaceId,
     key: &str,
     value: impl Into<Bytes>,
@@ -131,8 +126,9 @@ pub fn value_of(response: &Response) -> Option<Bytes> {
 }
 
 /// Returns an error if a checker has found a violation.
-pub fn check(cluster: &ScriptedCluster) -> Result<(), String> {
+pub fn check(cluster: &WanCluster) -> Result<(), String> {
     cluster
+        .script
         .violation
         .as_ref()
         .map_or(Ok(()), |violation| Err(format!("{violation:?}")))

@@ -9,14 +9,15 @@
 use meridian_chaos::sim::nemesis::FaultKind;
 use meridian_chaos::sim::run::RunReport;
 use meridian_chaos::sim::scenario::{RunOptions, ScenarioToggle, Topology};
-use meridian_chaos::sim::scripted_cluster::{Envelope, ScriptedCluster};
 use meridian_chaos::sim::trace::TraceWriter;
+use meridian_chaos::sim::wan_cluster::WanCluster;
 use meridian_chaos::wan::requests::put;
 use meridian_core::api::peer_message::PeerMessage;
 use meridian_core::api::request::Request;
 use meridian_core::catalog::Mode;
 use meridian_core::config::{BugSwitch, InjectedBugs};
 use meridian_core::ids::{KeyspaceId, ShardId};
+use meridian_core::scripted::Envelope;
 
 use crate::recorded_seeds::run;
 
@@ -237,7 +238,7 @@ fn is_acknowledged_with_a_learner(count_learners: BugSwitch) -> bool {
         count_learners,
         ..InjectedBugs::default()
     };
-    let mut cluster = ScriptedCluster::new(Topology::ONE_BY_THREE, |_, _| 0, bugs);
+    let mut cluster = WanCluster::new(Topology::ONE_BY_THREE, |_, _| 0, bugs);
     let keyspace = KeyspaceId::DEFAULT;
     let leader = cluster.leader(0, keyspace, ShardId(0)).unwrap();
     let (voter, learner) = ((leader + 1) % 3, (leader + 2) % 3);

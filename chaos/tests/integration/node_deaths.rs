@@ -4,8 +4,8 @@
 use meridian_chaos::sim::node::node_id;
 use meridian_chaos::sim::run::{RunReport, run};
 use meridian_chaos::sim::scenario::{RunOptions, ScenarioToggle, Topology};
-use meridian_chaos::sim::scripted_cluster::ScriptedCluster;
 use meridian_chaos::sim::trace::TraceWriter;
+use meridian_chaos::sim::wan_cluster::WanCluster;
 use meridian_chaos::wan::requests::{KeyspaceSpec, benchmark_delay_ms, check, get, put, value_of};
 use meridian_core::api::node_requests::NodeRequest;
 use meridian_core::api::peer_message::PeerMessage;
@@ -22,13 +22,13 @@ const REPAIR_MS: u64 = 2 * DEAD_AFTER_MS;
 
 const KEYS: usize = 12;
 
-fn change(cluster: &mut ScriptedCluster, request: NodeRequest) {
+fn change(cluster: &mut WanCluster, request: NodeRequest) {
     cluster.call(0, Request::from(request)).unwrap();
 }
 
 /// Starts a cluster with a keyspace of five shards that holds `KEYS` keys.
-fn start(topology: Topology, mode: Mode, bugs: InjectedBugs) -> (ScriptedCluster, KeyspaceId) {
-    let mut cluster = ScriptedCluster::new(topology, benchmark_delay_ms, bugs);
+fn start(topology: Topology, mode: Mode, bugs: InjectedBugs) -> (WanCluster, KeyspaceId) {
+    let mut cluster = WanCluster::new(topology, benchmark_delay_ms, bugs);
     let spec = KeyspaceSpec {
         mode,
         home: (mode == Mode::Snapshot).then_some(0),
@@ -44,7 +44,7 @@ fn start(topology: Topology, mode: Mode, bugs: InjectedBugs) -> (ScriptedCluster
     (cluster, keyspace)
 }
 
-fn replicas_on(cluster: &ScriptedCluster, node: usize) -> usize {
+fn replicas_on(cluster: &WanCluster, node: usize) -> usize {
     let (catalog, node) = (cluster.catalog(), node_id(node));
     let groups = catalog.keyspaces.values().flat_map(|one| &one.groups);
     let replicas = groups.filter(|group| catalog.member_on(group, node, 0).is_some());
@@ -53,7 +53,7 @@ fn replicas_on(cluster: &ScriptedCluster, node: usize) -> usize {
 }
 
 /// Runs for `ms`, and returns whether a node was marked as dead at any time.
-fn marks_within(cluster: &mut ScriptedCluster, ms: u64) -> bool {
+fn marks_within(cluster: &mut WanCluster, ms: u64) -> bool {
     let mut is_marked = false;
     for _ in 0..ms / 100 {
         cluster.run(100);
@@ -88,7 +88,7 @@ fn returning_node_gets_replicas_again_after_its_probation() {
     let (mut cluster, _) = start(Topology::ONE_BY_FIVE, Mode::Async, InjectedBugs::default());
     cluster.stop(2);
     cluster.run(REPAIR_MS);
-    cluster.restart(2);
+    cluster.start(2);
     cluster.run(DEAD_AFTER_MS / 2);
     assert_eq!(replicas_on(&cluster, 2), 0);
     cluster.run(REPAIR_MS);
@@ -102,7 +102,7 @@ fn rolling_restart_that_outlasts_the_timeout_marks_no_node() {
     for node in (0..5).chain(0..5) {
         cluster.stop(node);
         assert!(!marks_within(&mut cluster, DEAD_AFTER_MS * 8 / 10));
-        cluster.restart(node);
+        cluster.start(node);
         assert!(!marks_within(&mut cluster, 1_000));
     }
 }
@@ -123,7 +123,7 @@ fn node_is_replaced_only_after_its_hold_has_expired() {
 }
 
 /// Returns the control group's leader, which is the only node that sends its messages unprompted.
-fn control_leader(cluster: &mut ScriptedCluster) -> usize {
+fn control_leader(cluster: &mut WanCluster) -> usize {
     cluster.intercept(
         |sent| matches!(sent.message, PeerMessage::Raft { group, .. } if group == GroupId::CONTROL),
     );
@@ -150,7 +150,7 @@ fn node_behind_two_relays_is_replaced_only_while_it_is_down() {
     cluster.stop(remote);
     cluster.run(REPAIR_MS);
     assert_eq!(replicas_on(&cluster, remote), 0);
-    cluster.restart(remote);
+    cluster.start(remote);
     cluster.run(REPAIR_MS);
     assert!(cluster.catalog().failures.dead.is_empty());
     assert_eq!(control_leader(&mut cluster), leader);

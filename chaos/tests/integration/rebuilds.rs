@@ -3,8 +3,8 @@
 use meridian_chaos::sim::node::node_id;
 use meridian_chaos::sim::run::run;
 use meridian_chaos::sim::scenario::{RunOptions, ScenarioKind, ScenarioToggle, Topology};
-use meridian_chaos::sim::scripted_cluster::ScriptedCluster;
 use meridian_chaos::sim::trace::TraceWriter;
+use meridian_chaos::sim::wan_cluster::WanCluster;
 use meridian_chaos::wan::requests::{benchmark_delay_ms, get, put, value_of};
 use meridian_core::Input;
 use meridian_core::api::peer_message::PeerMessage;
@@ -87,13 +87,13 @@ fn comparison_with_a_replica_that_is_behind_is_detected() {
 /// whether that write survives.
 fn write_survives_rebuild(waits_for_handover: bool) -> bool {
     let (keyspace, shard) = (KeyspaceId::DEFAULT, ShardId(0));
-    let mut cluster = ScriptedCluster::new(
+    let mut cluster = WanCluster::new(
         Topology::THREE_BY_ONE,
         benchmark_delay_ms,
         InjectedBugs::default(),
     );
     let group = sole_groups(&cluster.catalog(), node_id(0))[0];
-    let is_done = |cluster: &mut ScriptedCluster| {
+    let is_done = |cluster: &mut WanCluster| {
         let lags = cluster.call(0, Request::Shard(ShardRequest::Lag { keyspace, shard }));
         matches!(lags, Ok(Response::Lag(lags)) if is_handed_over(&*cluster.nodes[0].engine, group, &lags).unwrap())
     };

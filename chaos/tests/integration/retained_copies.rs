@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use meridian_chaos::sim::node::zone_id;
 use meridian_chaos::sim::run::{RunReport, run};
 use meridian_chaos::sim::scenario::{RunOptions, ScenarioToggle, Topology};
-use meridian_chaos::sim::scripted_cluster::{Envelope, ScriptedCluster};
 use meridian_chaos::sim::trace::TraceWriter;
+use meridian_chaos::sim::wan_cluster::WanCluster;
 use meridian_chaos::wan::requests::{KeyspaceSpec, benchmark_delay_ms, get, put, value_of};
 use meridian_core::Error;
 use meridian_core::api::peer_message::PeerMessage;
@@ -15,6 +15,7 @@ use meridian_core::catalog::{Keyspace, Mode, PolicyChange};
 use meridian_core::config::{BugSwitch, InjectedBugs};
 use meridian_core::ids::{KeyspaceId, ShardId};
 use meridian_core::quorum_recovery::RecoveryPlan;
+use meridian_core::scripted::Envelope;
 use meridian_core::store::keys::{MirrorShardKey, ShardMetaKey, ShardPrefix};
 use meridian_storage::Read as _;
 
@@ -27,7 +28,7 @@ const LAST: usize = 2;
 
 /// A cluster of three zones, whose keyspace `data` has the same keys in all of them.
 struct Fixture {
-    cluster: ScriptedCluster,
+    cluster: WanCluster,
     topology: Topology,
     original: KeyspaceId,
 }
@@ -38,7 +39,7 @@ impl Fixture {
     }
 
     fn with_bugs(topology: Topology, mode: Mode, bugs: InjectedBugs) -> Self {
-        let mut cluster = ScriptedCluster::new(topology, benchmark_delay_ms, bugs);
+        let mut cluster = WanCluster::new(topology, benchmark_delay_ms, bugs);
         let home = (mode != Mode::Async).then_some(0);
         let spec = KeyspaceSpec {
             mode,
@@ -96,9 +97,9 @@ impl Fixture {
             self.cluster.run(100);
         }
         assert!(
-            self.cluster.violation.is_none(),
+            self.cluster.script.violation.is_none(),
             "{:?}",
-            self.cluster.violation
+            self.cluster.script.violation
         );
     }
 
@@ -108,7 +109,8 @@ impl Fixture {
             request,
             local_zone: zone_id(zone),
         };
-        self.cluster.call(self.node_in(zone), Request::from(alter))
+        let node = self.node_in(zone);
+        self.cluster.call(node, Request::from(alter))
     }
 
     /// Runs an alter or a promotion until its switchover.
@@ -130,7 +132,7 @@ impl Fixture {
     fn restart(&mut self, zone: usize) {
         self.topology
             .nodes_of(zone)
-            .for_each(|node| self.cluster.restart(node));
+            .for_each(|node| self.cluster.start(node));
         self.cluster.run(5_000);
     }
 
@@ -396,6 +398,7 @@ fn sync_split_waits_for_a_slow_zone_and_names_it() {
     for zone in [0, 1] {
         fixture
             .cluster
+            .script
             .bandwidth
             .limit(zone, LAST, 200_000, u64::MAX);
     }

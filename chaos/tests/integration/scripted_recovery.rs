@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use meridian_chaos::sim::node::node_id;
-use meridian_chaos::sim::scripted_cluster::ScriptedCluster;
+use meridian_chaos::sim::wan_cluster::WanCluster;
 use meridian_core::api::request::{LocalRequest, Request};
 use meridian_core::quorum_recovery::{
     LostMembers, RecoveryAction, RecoveryCoordinator, RecoveryPlan,
@@ -11,7 +11,7 @@ use meridian_core::quorum_recovery::{
 
 /// Runs `kv cluster recover` at `node`. Without an accepted plan, it only makes one.
 pub(crate) fn recover_without_first_two_zones(
-    cluster: &mut ScriptedCluster,
+    cluster: &mut WanCluster,
     node: usize,
     accepted_plan: Option<String>,
 ) -> RecoveryPlan {

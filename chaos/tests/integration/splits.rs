@@ -4,8 +4,8 @@ use meridian_causal::SessionVector;
 use meridian_chaos::sim::node::zone_id;
 use meridian_chaos::sim::run::{RunReport, run};
 use meridian_chaos::sim::scenario::{RunOptions, ScenarioToggle, Topology};
-use meridian_chaos::sim::scripted_cluster::ScriptedCluster;
 use meridian_chaos::sim::trace::TraceWriter;
+use meridian_chaos::sim::wan_cluster::WanCluster;
 use meridian_chaos::wan::requests::{KeyspaceSpec, benchmark_delay_ms, get, put, value_of};
 use meridian_core::Error;
 use meridian_core::api::peer_message::PeerMessage;
@@ -61,8 +61,8 @@ fn map_field_that_leaves_its_key_is_detected() {
 }
 
 /// Creates an `async` keyspace with one shard, and starts to split it in two.
-fn start_split(topology: Topology, bugs: InjectedBugs) -> (ScriptedCluster, KeyspaceId) {
-    let mut cluster = ScriptedCluster::new(topology, benchmark_delay_ms, bugs);
+fn start_split(topology: Topology, bugs: InjectedBugs) -> (WanCluster, KeyspaceId) {
+    let mut cluster = WanCluster::new(topology, benchmark_delay_ms, bugs);
     let spec = KeyspaceSpec {
         mode: Mode::Async,
         home: None,
@@ -78,7 +78,7 @@ fn start_split(topology: Topology, bugs: InjectedBugs) -> (ScriptedCluster, Keys
     (cluster, parent)
 }
 
-fn serving(cluster: &ScriptedCluster) -> KeyspaceId {
+fn serving(cluster: &WanCluster) -> KeyspaceId {
     cluster.catalog().keyspace_named("data").unwrap().id
 }
 
@@ -88,7 +88,7 @@ fn keys_of_second_child() -> impl Iterator<Item = String> {
 }
 
 /// Writes to the keys of the second child until the parent is being sealed. Returns the last key.
-fn write_until_sealing(cluster: &mut ScriptedCluster, parent: KeyspaceId) -> String {
+fn write_until_sealing(cluster: &mut WanCluster, parent: KeyspaceId) -> String {
     let mut keys = keys_of_second_child();
     loop {
         let key = keys.next().unwrap();

@@ -53,6 +53,8 @@ mod recovery_steps;
 mod replica;
 mod replication;
 mod requests;
+#[cfg(feature = "injected-bugs")]
+pub mod scripted;
 pub mod scrub;
 pub mod shard;
 pub mod store;

@@ -180,7 +180,8 @@ impl CatchUpRun {
 
     fn is_in_last_mirror(&mut self, write: Overwrite) -> bool {
         let read = get(self.keyspace, &key_name(write.key), ReadLevel::Eventual);
-        let id = self.cluster.submit(self.last_zone().start, read);
+        let node = self.last_zone().start;
+        let id = self.cluster.submit(node, read);
         let response = self.cluster.await_response(id, 5).and_then(Result::ok);
         let mirrored = response
             .filter(|response| matches!(response, Response::Read(ReadResult::Mirrored(..))));

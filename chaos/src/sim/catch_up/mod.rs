@@ -17,9 +17,9 @@ use meridian_core::ids::KeyspaceId;
 use crate::sim::history::OperationHistory;
 use crate::sim::rng::{MS, RngStreams};
 use crate::sim::scenario::{Scenario, Topology};
-use crate::sim::scripted_cluster::ScriptedCluster;
 use crate::sim::trace::TraceWriter;
 use crate::sim::violation::{CheckerResult, Violation};
+use crate::sim::wan_cluster::WanCluster;
 use crate::sim::world::{RunResult, RunStats};
 use crate::wan::requests::{KeyspaceSpec, benchmark_delay_ms};
 pub use plan::{CatchUpPlan, Outage};
@@ -45,7 +45,10 @@ pub fn run(scenario: &Scenario, plan: CatchUpPlan, mut trace: TraceWriter) -> Ru
     let (stats, violation) = match CatchUpRun::start(scenario, plan) {
         Ok(mut run) => {
             let violation = run.run(&mut trace).err();
-            (run.stats(), run.cluster.violation.or(violation))
+            (
+                run.stats(),
+                run.cluster.script.violation.take().or(violation),
+            )
         }
         Err(message) => (
             RunStats::default(),
@@ -67,7 +70,7 @@ pub fn run(scenario: &Scenario, plan: CatchUpPlan, mut trace: TraceWriter) -> Ru
 struct CatchUpRun {
     plan: CatchUpPlan,
     topology: Topology,
-    cluster: ScriptedCluster,
+    cluster: WanCluster,
     keyspace: KeyspaceId,
     writer: Writer,
     /// The number of the cluster's notices that are in the trace.
@@ -78,7 +81,7 @@ impl CatchUpRun {
     /// Starts a cluster whose copies all have the fixed keys.
     fn start(scenario: &Scenario, plan: CatchUpPlan) -> Result<Self, String> {
         let (topology, mode) = (scenario.topology, scenario.policy.mode);
-        let mut cluster = ScriptedCluster::with_bounds(
+        let mut cluster = WanCluster::with_bounds(
             topology,
             benchmark_delay_ms,
             scenario.injected_bugs,
@@ -111,11 +114,12 @@ impl CatchUpRun {
         self.run_outage(trace)?;
         if let Some((after_s, is_in_last_zone)) = self.plan.restart {
             self.run_seconds(after_s, trace)?;
-            self.cluster.restart(if is_in_last_zone {
+            let node = if is_in_last_zone {
                 self.last_zone().start
             } else {
                 0
-            });
+            };
+            self.cluster.start(node);
         }
 
         // The second half allows for a transfer that a restart has interrupted.
@@ -151,6 +155,7 @@ impl CatchUpRun {
         );
         for zone in 0..last {
             self.cluster
+                .script
                 .bandwidth
                 .limit(zone, last, bits_per_s, u64::MAX);
         }
@@ -172,7 +177,7 @@ impl CatchUpRun {
         self.run_seconds(self.plan.outage_s, trace)?;
         trace.record(self.cluster.now_ms * MS, format_args!("the outage ends"));
         match self.plan.outage {
-            Outage::Stop => nodes.for_each(|node| self.cluster.restart(node)),
+            Outage::Stop => nodes.for_each(|node| self.cluster.start(node)),
             Outage::Wipe => self.cluster.wipe(nodes.start),
             Outage::Partition => {
                 self.cluster.intercept(|_| false);
@@ -185,10 +190,10 @@ impl CatchUpRun {
     fn run_seconds(&mut self, seconds: u64, trace: &mut TraceWriter) -> CheckerResult {
         for _ in 0..seconds {
             self.writer.run_second(&mut self.cluster);
-            for notice in self.cluster.notices.iter().skip(self.traced_notices) {
+            for notice in self.cluster.script.notices.iter().skip(self.traced_notices) {
                 trace.record(self.cluster.now_ms * MS, format_args!("{notice:?}"));
             }
-            self.traced_notices = self.cluster.notices.len();
+            self.traced_notices = self.cluster.script.notices.len();
 
             if self.plan.outage != Outage::Wipe {
                 self.check_old_keys()?;
@@ -200,6 +205,7 @@ impl CatchUpRun {
     fn stats(&self) -> RunStats {
         let count = |is_counted: fn(&OperatorNotice) -> bool| {
             self.cluster
+                .script
                 .notices
                 .iter()
                 .map(|notice| u64::from(is_counted(notice)))
@@ -212,7 +218,7 @@ impl CatchUpRun {
             anti_entropy_rounds: count(|notice| {
                 matches!(notice, OperatorNotice::AntiEntropyStarted { .. })
             }),
-            leaders: self.cluster.elections,
+            leaders: self.cluster.script.elections,
             simulated_ns: self.cluster.now_ms * MS,
             ..RunStats::default()
         }

@@ -4,7 +4,7 @@ use meridian_core::config::ConfigurableLimits;
 use rand::rngs::SmallRng;
 
 use crate::sim::rng::RandomDraws;
-use crate::sim::scripted_cluster::ScriptedCluster;
+use crate::sim::wan_cluster::WanCluster;
 
 /// An upper estimate of what a write adds to its value on a link.
 const WRITE_OVERHEAD_BYTES: u64 = 300;
@@ -53,7 +53,7 @@ impl CatchUpPlan {
             snapshot_page_bytes: 16_384 << rng.between(0, 3),
             watch_bytes: 0,
             op_ids_max: 100,
-            ..ScriptedCluster::default_bounds()
+            ..WanCluster::default_bounds()
         };
 
         let outages = [Outage::Stop, Outage::Partition, Outage::Wipe];

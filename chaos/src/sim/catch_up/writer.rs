@@ -7,7 +7,7 @@ use meridian_core::api::request::Request;
 use meridian_core::ids::{KeyspaceId, RequestId};
 
 use super::plan::CatchUpPlan;
-use crate::sim::scripted_cluster::ScriptedCluster;
+use crate::sim::wan_cluster::WanCluster;
 use crate::wan::requests::put;
 
 /// One write in this many creates a key that expires. The others overwrite a fixed set of keys in turn.
@@ -62,7 +62,7 @@ impl Writer {
     }
 
     /// Writes every fixed key once.
-    pub(super) fn fill(&mut self, cluster: &mut ScriptedCluster) {
+    pub(super) fn fill(&mut self, cluster: &mut WanCluster) {
         for _ in 0..self.plan.keys {
             self.overwrite(cluster);
             cluster.run(2);
@@ -70,7 +70,7 @@ impl Writer {
     }
 
     /// Runs the cluster for one second of writes.
-    pub(super) fn run_second(&mut self, cluster: &mut ScriptedCluster) {
+    pub(super) fn run_second(&mut self, cluster: &mut WanCluster) {
         let first = self.written;
         for ms in 1..=1_000 {
             if self.written < first + ms * self.plan.writes_per_s / 1_000 {
@@ -89,7 +89,7 @@ impl Writer {
         }
     }
 
-    fn write(&mut self, cluster: &mut ScriptedCluster) {
+    fn write(&mut self, cluster: &mut WanCluster) {
         self.written += 1;
         if !self.written.is_multiple_of(EXPIRING_SHARE_DIVISOR) {
             return self.overwrite(cluster);
@@ -101,7 +101,7 @@ impl Writer {
         cluster.submit(0, Request::from(write));
     }
 
-    fn overwrite(&mut self, cluster: &mut ScriptedCluster) {
+    fn overwrite(&mut self, cluster: &mut WanCluster) {
         self.overwrites += 1;
         let (key, number) = (self.overwrites % self.plan.keys, self.overwrites);
         let write = put(cluster, self.keyspace, &key_name(key), self.value(number));

@@ -42,6 +42,7 @@ const LAYERS: &[&str] = &[
     "timers",
     "format",
     "format_samples",
+    "scripted",
     "lib",
 ];
 

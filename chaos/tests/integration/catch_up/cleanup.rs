@@ -20,7 +20,7 @@ fn expired_keys_are_removed_as_fast_as_they_are_written() {
             ttl_ms: Some(500),
             ..Load::new(4_000, 1)
         };
-        let mut fixture = Fixture::new(zones, mode, ScriptedCluster::default_bounds());
+        let mut fixture = Fixture::new(zones, mode, WanCluster::default_bounds());
         fixture.run(load, 10);
         let stored = stored_keys(&mut fixture);
         assert!((1_000..16_000).contains(&stored), "{mode:?}: {stored}");
@@ -34,7 +34,7 @@ fn expired_keys_are_removed_as_fast_as_they_are_written() {
 fn op_ids_are_evicted_as_fast_as_they_are_written() {
     let bounds = ConfigurableLimits {
         op_ids_max: 1_000,
-        ..ScriptedCluster::default_bounds()
+        ..WanCluster::default_bounds()
     };
     let mut fixture = Fixture::new(1, Mode::Async, bounds);
     fixture.run(Load::new(2_000, 1), 20);

@@ -20,7 +20,7 @@ fn cut_with_few_changes_takes_one_page_unless_their_list_overflows() {
     for (changed_keys_bytes, is_scanned) in [(1 << 20, false), (1_000, true)] {
         let bounds = ConfigurableLimits {
             changed_keys_bytes,
-            ..ScriptedCluster::default_bounds()
+            ..WanCluster::default_bounds()
         };
         let mut fixture = Fixture::new(2, Mode::Snapshot, bounds);
         fixture.run(Load::new(17_000, 1), 1);
@@ -41,7 +41,7 @@ fn cut_with_few_changes_takes_one_page_unless_their_list_overflows() {
 #[test]
 fn interrupted_copy_resumes_where_it_stopped() {
     let load = Load::new(10, 100);
-    let mut fixture = Fixture::new(2, Mode::Snapshot, ScriptedCluster::default_bounds());
+    let mut fixture = Fixture::new(2, Mode::Snapshot, WanCluster::default_bounds());
     fixture.limit_links_to(1, 8_000_000);
     fixture.partition(1, Load::new(100, 100_000), 1);
     while fixture.bytes_sent_to(1) < 7_000_000 {
@@ -65,7 +65,7 @@ fn interrupted_copy_resumes_where_it_stopped() {
 
 #[test]
 fn shards_take_turns_when_there_are_more_than_fetch_at_once() {
-    let mut fixture = Fixture::new(2, Mode::Async, ScriptedCluster::default_bounds());
+    let mut fixture = Fixture::new(2, Mode::Async, WanCluster::default_bounds());
     let spec = KeyspaceSpec {
         mode: Mode::Snapshot,
         shards: 12,

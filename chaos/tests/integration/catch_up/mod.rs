@@ -10,7 +10,7 @@ mod zones;
 
 use bytes::Bytes;
 use meridian_chaos::sim::scenario::Topology;
-use meridian_chaos::sim::scripted_cluster::ScriptedCluster;
+use meridian_chaos::sim::wan_cluster::WanCluster;
 use meridian_chaos::wan::requests::{KeyspaceSpec, check, get, put, value_of};
 use meridian_core::api::inputs_outputs::OperatorNotice;
 use meridian_core::api::request::{GroupStatus, LocalRequest, ReadLevel, Request, Response};
@@ -38,7 +38,7 @@ impl Load {
 
 /// Zones of one node each, 140 ms apart, with a keyspace of one shard that a client in the first writes.
 struct Fixture {
-    cluster: ScriptedCluster,
+    cluster: WanCluster,
     keyspace: KeyspaceId,
     writes: u64,
 }
@@ -57,7 +57,7 @@ impl Fixture {
             zones,
             nodes_per_zone: 1,
         };
-        let mut cluster = ScriptedCluster::with_bounds(topology, |_, _| 70, bugs, bounds);
+        let mut cluster = WanCluster::with_bounds(topology, |_, _| 70, bugs, bounds);
         let spec = KeyspaceSpec {
             mode,
             home: (mode != Mode::Async).then_some(0),
@@ -111,6 +111,7 @@ impl Fixture {
     fn limit_links_to(&mut self, zone: usize, bits_per_s: u64) {
         for from in (0..self.cluster.nodes.len()).filter(|from| *from != zone) {
             self.cluster
+                .script
                 .bandwidth
                 .limit(from, zone, bits_per_s, u64::MAX);
         }
@@ -126,13 +127,13 @@ impl Fixture {
     }
 
     fn bytes_sent_to(&self, zone: usize) -> usize {
-        let links = self.cluster.traffic.iter();
+        let links = self.cluster.script.traffic.iter();
         let inbound = links.filter(|((from, to), _)| *to == zone && *from != zone);
         inbound.map(|(_, traffic)| traffic.total_bytes).sum()
     }
 
     fn count_notices(&self, is_counted: impl Fn(&OperatorNotice) -> bool) -> usize {
-        let notices = self.cluster.notices.iter();
+        let notices = self.cluster.script.notices.iter();
         notices.filter(|notice| is_counted(notice)).count()
     }
 

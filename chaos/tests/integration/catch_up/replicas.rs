@@ -12,7 +12,7 @@ fn fixture(catch_up_bytes: u64) -> Fixture {
     let bounds = ConfigurableLimits {
         log_entries_max: 48,
         catch_up_bytes,
-        ..ScriptedCluster::default_bounds()
+        ..WanCluster::default_bounds()
     };
     Fixture::new(3, Mode::Sync, bounds)
 }
@@ -31,7 +31,7 @@ fn absent_replica_catches_up_from_the_log_unless_the_disk_budget_is_exceeded() {
         fixture.run(LOAD, 15);
         assert!(fixture.status(0).log_entries < 100);
 
-        fixture.cluster.restart(LAST);
+        fixture.cluster.start(LAST);
         assert!(fixture.catches_up(LAST, LOAD, 15));
         assert_eq!(snapshots(&fixture), usize::from(needs_snapshot));
     }
@@ -40,7 +40,7 @@ fn absent_replica_catches_up_from_the_log_unless_the_disk_budget_is_exceeded() {
 #[test]
 fn member_with_a_round_trip_of_entries_in_flight_has_caught_up_but_a_slow_one_has_not() {
     let load = Load::new(1_000, 100);
-    let mut fixture = Fixture::new(3, Mode::Sync, ScriptedCluster::default_bounds());
+    let mut fixture = Fixture::new(3, Mode::Sync, WanCluster::default_bounds());
     let missing_replicas = |fixture: &mut Fixture| {
         fixture.run(load, 3);
         match fixture
@@ -62,7 +62,7 @@ fn log_is_sent_once_at_the_pace_of_a_slow_link_and_again_after_a_loss() {
     for log_entries_max in [48, 4_096] {
         let bounds = ConfigurableLimits {
             log_entries_max,
-            ..ScriptedCluster::default_bounds()
+            ..WanCluster::default_bounds()
         };
         let mut fixture = Fixture::new(3, Mode::Sync, bounds);
         fixture.cluster.stop(LAST);
@@ -71,7 +71,7 @@ fn log_is_sent_once_at_the_pace_of_a_slow_link_and_again_after_a_loss() {
         fixture.cluster.run(2_000);
 
         let start = fixture.bytes_sent_to(LAST);
-        fixture.cluster.restart(LAST);
+        fixture.cluster.start(LAST);
         fixture.cluster.run(8_000);
         let sent = fixture.bytes_sent_to(LAST) - start;
         assert!((8_000_000..19_000_000).contains(&sent), "{sent}");
@@ -92,11 +92,11 @@ fn retained_log_survives_restarts_and_a_change_of_leader() {
     let mut fixture = fixture(8 << 20);
     fixture.cluster.stop(LAST);
     fixture.run(LOAD, 10);
-    fixture.cluster.restart(1);
+    fixture.cluster.start(1);
     fixture.run(LOAD, 3);
 
     fixture.cluster.stop(0);
-    fixture.cluster.restart(LAST);
+    fixture.cluster.start(LAST);
     fixture.cluster.run(10_000);
     assert!(fixture.has_write(LAST, 900));
     assert_eq!(snapshots(&fixture), 0);

@@ -24,7 +24,7 @@ fn fixture() -> Fixture {
         catch_up_bytes: 0,
         watch_bytes: 0,
         snapshot_page_bytes: 50_000,
-        ..ScriptedCluster::default_bounds()
+        ..WanCluster::default_bounds()
     };
     let mut fixture = Fixture::new(3, Mode::Sync, bounds);
     fixture.run(Load::new(OLD_KEYS, 2_000), 1);
@@ -38,7 +38,7 @@ fn fixture() -> Fixture {
         matches!(&envelope.message, PeerMessage::RaftSnapshot { group, body: RaftSnapshotMessage::Page { done: true, .. } }
             if group.keyspace == keyspace)
     });
-    fixture.cluster.restart(LAST);
+    fixture.cluster.start(LAST);
     fixture.cluster.run(4_000);
     assert!(staged_pages(&mut fixture).len() > 10);
     fixture
@@ -82,7 +82,7 @@ fn old_copy_survives_a_download_and_a_restart_during_it() {
     let mut fixture = fixture();
     assert!(fixture.has_write(LAST, 0) && !fixture.has_write(LAST, OLD_KEYS));
 
-    fixture.cluster.restart(LAST);
+    fixture.cluster.start(LAST);
     assert!(staged_pages(&mut fixture).is_empty());
     assert_eq!(stored_writes(&mut fixture), OLD_KEYS);
     finish(&mut fixture);
@@ -131,7 +131,7 @@ fn installation_resumes_after_any_crash_without_the_leader() {
         fixture.cluster.release(|_| true);
         fixture.cluster.intercept(|envelope| envelope.to == LAST);
 
-        fixture.cluster.restart(LAST);
+        fixture.cluster.start(LAST);
         assert_eq!(fixture.cluster.nodes[LAST].fsyncs_before_crash, None);
         assert_eq!(stored_writes(&mut fixture), OLD_KEYS + NEW_KEYS);
         finish(&mut fixture);
@@ -149,12 +149,15 @@ fn lost_page_is_reported_and_replaced_by_another_snapshot() {
         .unwrap();
 
     fixture.cluster.release(|_| true);
-    assert_eq!(fixture.cluster.violation.take().unwrap().check, "damage");
+    assert_eq!(
+        fixture.cluster.script.violation.take().unwrap().check,
+        "damage"
+    );
     finish(&mut fixture);
 }
 
 fn erase_for_lack_of_space(fixture: &mut Fixture) {
-    fixture.cluster.restart(LAST);
+    fixture.cluster.start(LAST);
     let (node, condition) = (NodeId(3), NodeCondition::DiskTight);
     fixture
         .cluster
@@ -177,7 +180,7 @@ fn leader_reports_the_progress_of_a_snapshot_and_then_of_the_log() {
     let bounds = ConfigurableLimits {
         snapshot_page_bytes: 50_000,
         watch_bytes: 0,
-        ..ScriptedCluster::default_bounds()
+        ..WanCluster::default_bounds()
     };
     let mut fixture = Fixture::new(3, Mode::Sync, bounds);
     fixture.run(Load::new(500, 2_000), 4);

@@ -11,7 +11,7 @@ fn rounds(fixture: &Fixture) -> usize {
 #[test]
 fn backlog_drains_although_each_round_trip_adds_more_than_the_initial_window() {
     let load = Load::new(200, 15_000);
-    let mut fixture = Fixture::new(2, Mode::Async, ScriptedCluster::default_bounds());
+    let mut fixture = Fixture::new(2, Mode::Async, WanCluster::default_bounds());
     fixture.run(load, 1);
 
     fixture.partition(1, load, 4);
@@ -26,7 +26,7 @@ fn with_scattered_changes(bugs: InjectedBugs) -> Fixture {
         outbox_bytes_max: 10_000,
         watch_bytes: 0,
         is_outbox_elastic: false,
-        ..ScriptedCluster::default_bounds()
+        ..WanCluster::default_bounds()
     };
     let mut fixture = Fixture::with_bugs(2, Mode::Async, bounds, bugs);
     fixture.run(Load::new(5_000, 100), 4);
@@ -42,7 +42,7 @@ fn with_scattered_changes(bugs: InjectedBugs) -> Fixture {
             &key(number),
             vec![1; 100],
         );
-        fixture.cluster.submit(0, Request::Write(write));
+        fixture.cluster.submit(0, Request::from(write));
     }
     fixture.cluster.run(8_000);
     fixture.cluster.intercept(|_| false);
@@ -81,7 +81,7 @@ fn difference_that_anti_entropy_omits_is_never_repaired() {
 #[test]
 fn sender_reports_a_backlog_only_while_the_zone_is_connected_and_behind() {
     let load = Load::new(100, 2_000);
-    let mut fixture = Fixture::new(2, Mode::Async, ScriptedCluster::default_bounds());
+    let mut fixture = Fixture::new(2, Mode::Async, WanCluster::default_bounds());
     fixture.limit_links_to(1, 4_000_000);
     fixture.run(load, 2);
     assert_eq!(fixture.status(0).backlogs.catch_ups, []);
@@ -117,7 +117,7 @@ fn zone_needs_one_round_of_anti_entropy_and_none_if_the_outbox_is_elastic() {
             watch_bytes: 0,
             is_outbox_elastic,
             catch_up_bytes,
-            ..ScriptedCluster::default_bounds()
+            ..WanCluster::default_bounds()
         };
         let mut fixture = Fixture::new(2, Mode::Async, bounds);
         fixture.limit_links_to(1, 8_000_000);

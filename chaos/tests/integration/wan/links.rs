@@ -2,7 +2,6 @@
 
 use meridian_chaos::sim::injected_bugs::InjectedBug;
 use meridian_chaos::sim::scenario::Topology;
-use meridian_chaos::sim::scripted_cluster::Envelope;
 use meridian_chaos::wan::requests::put;
 use meridian_chaos::wan::{busy_link, latency, regions};
 use meridian_core::api::request::Request;
@@ -10,6 +9,7 @@ use meridian_core::catalog::Mode;
 use meridian_core::catalog::wan_settings::ReadLeases;
 use meridian_core::config::InjectedBugs;
 use meridian_core::ids::KeyspaceId;
+use meridian_core::scripted::Envelope;
 
 use super::schedule::check;
 
@@ -117,10 +117,17 @@ fn zone_fetches_directly_if_its_gateway_fails_or_receives_nothing() {
         }
         cluster.run(500);
         assert!(
-            cluster.arrivals.spread_ns(6).any(|lag| lag.is_none()),
+            cluster
+                .script
+                .arrivals
+                .spread_ns(6)
+                .any(|lag| lag.is_none()),
             "the zone is not a gateway"
         );
         cluster.run(6_000);
-        assert_eq!(cluster.arrivals.spread_ns(zones).flatten().count(), 5);
+        assert_eq!(
+            cluster.script.arrivals.spread_ns(zones).flatten().count(),
+            5
+        );
     }
 }

@@ -45,10 +45,10 @@ fn poll_response_from_before_a_restart_is_ignored() {
         run.cluster.intercept(|message| {
             message.to == 2 && matches!(kind(message), Kind::PollResponse | Kind::Append)
         });
-        run.cluster.restart(2);
+        run.cluster.start(2);
         assert!(run.stays_fresh(2, 500));
         assert!(run.is_put_acked(0, 60));
-        run.cluster.restart(2);
+        run.cluster.start(2);
         run.cluster.run(400);
         let id = run.start_get(2);
         run.cluster

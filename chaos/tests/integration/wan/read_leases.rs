@@ -2,11 +2,11 @@
 
 use meridian_chaos::sim::injected_bugs::InjectedBug;
 use meridian_chaos::sim::node::node_id;
-use meridian_chaos::sim::scripted_cluster::Envelope;
 use meridian_core::Input;
 use meridian_core::api::node_condition::NodeCondition;
 use meridian_core::catalog::wan_settings::ReadLeases::{All, Leader};
 use meridian_core::config::InjectedBugs;
+use meridian_core::scripted::Envelope;
 
 use super::schedule::{Kind, Schedule, check, is_raft, kind};
 
@@ -24,7 +24,7 @@ fn lease_read_waits_for_an_unapplied_write_to_its_key() {
 fn lease_read_waits_for_an_unapplied_prepare_of_its_key() {
     check(InjectedBug::PrepareTouchesNothing, |bugs| {
         let mut run = Schedule::new(All, bugs);
-        run.cluster.delay_ms = |_, _| 10;
+        run.cluster.script.delay_ms = |_, _| 10;
         run.acquire_lease(2);
         run.cluster.intercept(|message| {
             message.to == 2 && matches!(kind(message), Kind::Stored | Kind::OtherRaft)
@@ -67,7 +67,7 @@ fn restarted_grantor_respects_the_leases_that_it_has_forgotten() {
     check(InjectedBug::PromiseLostInRestart, |bugs| {
         let mut run = with_deposed_holder(bugs);
         run.cluster.run(150);
-        run.cluster.restart(2);
+        run.cluster.start(2);
         run.stays_fresh(0, 1_000)
     });
 }
@@ -103,7 +103,7 @@ fn delayed_grant_does_not_extend_the_lease() {
 fn lease_of_a_slow_clock_ends_before_the_promise_of_a_fast_one() {
     check(InjectedBug::LeaseWithoutMargin, |bugs| {
         let mut run = Schedule::new(All, bugs);
-        run.cluster.delay_ms = |_, _| 1;
+        run.cluster.script.delay_ms = |_, _| 1;
         (
             run.cluster.nodes[0].clock_percent,
             run.cluster.nodes[2].clock_percent,

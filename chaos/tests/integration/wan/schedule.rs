@@ -7,7 +7,7 @@ use std::rc::Rc;
 use meridian_chaos::sim::injected_bugs::InjectedBug;
 use meridian_chaos::sim::node::node_id;
 use meridian_chaos::sim::scenario::Topology;
-use meridian_chaos::sim::scripted_cluster::{Envelope, ScriptedCluster};
+use meridian_chaos::sim::wan_cluster::WanCluster;
 use meridian_chaos::wan::requests::{KeyspaceSpec, benchmark_delay_ms, get, put, value_of};
 use meridian_core::api::fast_path::FastPathBody;
 use meridian_core::api::node_requests::NodeRequest;
@@ -18,6 +18,7 @@ use meridian_core::catalog::shard_of;
 use meridian_core::catalog::wan_settings::ReadLeases;
 use meridian_core::config::InjectedBugs;
 use meridian_core::ids::{GroupId, KeyspaceId, RequestId};
+use meridian_core::scripted::Envelope;
 use raft::eraftpb::{EntryType, MessageType};
 
 pub(super) const KEY: &str = "a";
@@ -79,7 +80,7 @@ pub(super) fn is_raft(envelope: &Envelope) -> bool {
 
 /// A keyspace of two shards in which `KEY` has the value `old`.
 pub(super) struct Schedule {
-    pub(super) cluster: ScriptedCluster,
+    pub(super) cluster: WanCluster,
     pub(super) keyspace: KeyspaceId,
 }
 
@@ -89,7 +90,7 @@ impl Schedule {
     }
 
     pub(super) fn with_nodes(nodes_per_zone: u16, leases: ReadLeases, bugs: InjectedBugs) -> Self {
-        let mut cluster = ScriptedCluster::new(
+        let mut cluster = WanCluster::new(
             Topology {
                 zones: 3,
                 nodes_per_zone,
@@ -167,7 +168,7 @@ impl Schedule {
             self.start_get(node);
             self.cluster.run(1);
         }
-        self.cluster.violation.is_none()
+        self.cluster.script.violation.is_none()
     }
 
     pub(super) fn acquire_lease(&mut self, node: usize) {

@@ -1,7 +1,7 @@
 //! The validation and persistence of read leases, regions and bandwidth caps.
 
 use meridian_chaos::sim::scenario::Topology;
-use meridian_chaos::sim::scripted_cluster::ScriptedCluster;
+use meridian_chaos::sim::wan_cluster::WanCluster;
 use meridian_chaos::wan::requests::{KeyspaceSpec, benchmark_delay_ms};
 use meridian_core::Error;
 use meridian_core::api::request::{ControlRequest, Request, WanChange};
@@ -9,8 +9,8 @@ use meridian_core::catalog::Mode;
 use meridian_core::catalog::wan_settings::ReadLeases;
 use meridian_core::config::InjectedBugs;
 
-fn five_zones() -> (ScriptedCluster, Vec<String>) {
-    let cluster = ScriptedCluster::new(
+fn five_zones() -> (WanCluster, Vec<String>) {
+    let cluster = WanCluster::new(
         Topology {
             zones: 5,
             nodes_per_zone: 1,
@@ -58,7 +58,7 @@ fn settings_survive_a_restart() {
         (1, 2)
     );
     assert_eq!(before.read_leases(orders), ReadLeases::Leader);
-    cluster.restart(0);
+    cluster.start(0);
     assert_eq!(cluster.catalog().wan, before.wan);
     assert_eq!(cluster.catalog().lineages, before.lineages);
 }

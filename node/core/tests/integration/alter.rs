@@ -101,7 +101,7 @@ fn no_acknowledged_write_is_lost_when_altering_to_sync_and_back() {
         world.assert_equal_digests();
     }
     assert!(acked.0.len() > 150, "clients went on: {}", acked.0.len());
-    assert_eq!(world.damage_reports, [""; 0]);
+    assert_eq!(world.script.damage_reports, [""; 0]);
 }
 
 /// Overwrites ten keys repeatedly for more than a minute.
@@ -132,7 +132,7 @@ fn alter_does_not_wait_for_overwritten_versions() {
     assert!(rejected <= 10, "writes were refused for {rejected} ticks");
     world.run(5_000);
     world.assert_equal_digests();
-    assert_eq!(world.damage_reports, [""; 0]);
+    assert_eq!(world.script.damage_reports, [""; 0]);
 }
 
 #[test]

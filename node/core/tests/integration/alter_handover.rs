@@ -108,7 +108,7 @@ impl SimulatedZones {
     fn finish_alter(&mut self) {
         let old = self.keyspace(0);
         self.run_until(|world| (0..ZONES).all(|node| world.keyspace(node) != old));
-        assert_eq!(self.damage_reports, [""; 0]);
+        assert_eq!(self.script.damage_reports, [""; 0]);
     }
 
     fn alter(&mut self, change: PolicyChange) {
@@ -437,7 +437,7 @@ fn step_until(
             return node;
         }
         if !world.deliver_one() {
-            world.ms += TICK_MS;
+            world.now_ms += TICK_MS;
             for node in 0..ZONES {
                 world.input(node, Input::Tick);
             }
@@ -456,7 +456,7 @@ fn new_leader_rejects_a_read_if_it_applies_a_seal_after_the_read_arrived() {
     // commit.
     let leader = step_until(&mut world, |world, node| world.is_sealed(node, keyspace, 0));
     world.isolated[leader] = true;
-    world.messages.retain(|(from, _, _)| *from != leader);
+    world.messages.retain(|envelope| envelope.from != leader);
     let elected = step_until(&mut world, |world, node| {
         let core = world.nodes[node].core.as_ref().unwrap();
         let is_leader =
@@ -470,7 +470,7 @@ fn new_leader_rejects_a_read_if_it_applies_a_seal_after_the_read_arrived() {
         query: Query::Get { key: to_bytes("k") },
         session: None,
     };
-    let id = world.submit(elected, Request::from(read));
+    let id = world.send(elected, Request::from(read));
     assert_eq!(world.take_response(id), Some(Err(Error::KeyspaceMoving)));
 }
 

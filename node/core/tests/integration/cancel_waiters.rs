@@ -60,11 +60,11 @@ fn result_after_deletion(
     // A request that is in flight when the node starts to count as down fails at that moment.
     world.run(5_000);
     let request = request(&mut world);
-    let waiting = world.submit(0, request);
+    let waiting = world.send(0, request);
     world.run(SHORT_WAIT_MS);
     assert!(world.take_response(waiting).is_none(), "it waits");
     let name = "default".to_owned();
-    let deleted = world.submit(0, Request::Control(ControlRequest::KeyspaceDelete { name }));
+    let deleted = world.send(0, Request::Control(ControlRequest::KeyspaceDelete { name }));
     world.run(SHORT_WAIT_MS);
     world.take_response(deleted).unwrap().unwrap();
     world
@@ -111,16 +111,14 @@ fn shard_with_bounded_reads_among_many_idle_shards_knows_its_staleness_when_isol
             policy: Policy::default(),
             local_zone: ZoneId(1),
         };
-        let created = world.submit(0, Request::from(create));
+        let created = world.send(0, Request::from(create));
         world.run(SHORT_WAIT_MS);
         world.take_response(created).unwrap().unwrap();
     }
     for (is_isolated, max_age_ms) in [(false, 100), (true, 2_500)] {
         world.isolated[0] = is_isolated;
-        let id = world.submit(
-            0,
-            read_request(&world, ReadLevel::Bounded { max_age_ms }, None),
-        );
+        let read = read_request(&world, ReadLevel::Bounded { max_age_ms }, None);
+        let id = world.send(0, read);
         world.run(4_000);
         world.take_response(id).unwrap().unwrap();
     }

@@ -213,7 +213,7 @@ fn permanently_lost_node_of_a_two_node_zone_can_be_drained() {
         };
         let name = format!("n{lost}");
         change(&mut world, NodeRequest::Drain { name: name.clone() });
-        world.nodes[lost].core = None;
+        world.stop(lost);
         world.run(10_000);
         world.replace_disk(lost, MemoryEngine::new());
         world.run(30_000);
@@ -234,7 +234,7 @@ fn two_node_zone_recovers_all_data_after_losing_both_disks() {
     }
     world.run(2_000);
     for node in [0, 1] {
-        world.nodes[node].core = None;
+        world.stop(node);
     }
     for node in [0, 1] {
         world.replace_disk(node, MemoryEngine::new());
@@ -291,7 +291,7 @@ fn lose_disk_with_last_write_in_third_zone() -> SimulatedZones {
     world.write(LOST, "last", "acknowledged").unwrap();
     world.run(500);
     world.isolated[OTHER] = false;
-    world.stalled_sender = Some(THIRD);
+    world.script.stalled_sender = Some(THIRD);
     world.replace_disk(LOST, MemoryEngine::new());
     run_until_admitted(&mut world);
     world
@@ -304,7 +304,7 @@ fn rebuild_waits_for_every_zone_that_may_have_an_acknowledged_write() {
     let read = world.get(LOST, "last", ReadLevel::Linearizable);
     assert_eq!(read, Err(Error::DiskLost));
     world.write(LOST, "since", "taken").unwrap();
-    world.stalled_sender = None;
+    world.script.stalled_sender = None;
     world.run(10_000);
     let read = world.get(LOST, "last", ReadLevel::Linearizable);
     assert_eq!(read.unwrap(), ["acknowledged"]);

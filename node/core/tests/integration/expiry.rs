@@ -20,11 +20,13 @@ fn cluster_with_early_expiry(is_upgraded: bool) -> SimulatedZones {
     world.write(0, "forever", "1").unwrap();
     world.write_with_ttl(0, "k", "1", HOUR_MS);
     world.run(1_000);
-    (world.clock_ahead_ms[0], world.clock_ahead_ms[1]) = (24 * HOUR_MS, 24 * HOUR_MS);
+    world.nodes[0].wall_ahead_ms = 24 * HOUR_MS;
+    world.nodes[1].wall_ahead_ms = 24 * HOUR_MS;
     world.run(3_000);
     let is_live = |node| world.siblings(node, "k")[0].is_live();
     assert_eq!([0, 1, 2].map(is_live), [false, false, true]);
-    world.clock_ahead_ms = vec![0; 3];
+    world.nodes[0].wall_ahead_ms = 0;
+    world.nodes[1].wall_ahead_ms = 0;
     world
 }
 
@@ -34,7 +36,7 @@ fn key_expired_early_in_two_zones_is_repaired_from_the_third_and_expires_on_time
     world.run(10_000);
     assert_eq!(world.converged_values("k"), ["1"]);
     world.assert_equal_digests();
-    world.ms += HOUR_MS;
+    world.now_ms += HOUR_MS;
     world.run(10_000);
     assert!(world.converged_values("k").is_empty());
     assert_eq!(world.converged_values("forever"), ["1"]);
@@ -56,7 +58,7 @@ fn early_expiry_is_repaired_after_a_partition_and_a_restart() {
 fn key_expired_early_is_not_revived_after_its_expiry_time() {
     let mut world = cluster_with_early_expiry(true);
     world.isolated[2] = true;
-    world.ms += HOUR_MS;
+    world.now_ms += HOUR_MS;
     world.isolated[2] = false;
     for _ in 0..10 {
         world.run(1_000);
@@ -78,7 +80,7 @@ fn record_count(world: &SimulatedZones, node: usize) -> usize {
 /// and so may still consider them live.
 fn cluster_with_expired_keys(injected_bugs: InjectedBugs) -> SimulatedZones {
     let mut world = SimulatedZones::new(1);
-    world.injected_bugs = injected_bugs;
+    world.script.injected_bugs = injected_bugs;
     (0..ZONES).for_each(|node| world.restart(node));
     world.run(5_000);
     for number in 0..SESSIONS {
@@ -128,7 +130,7 @@ fn early_expiry_is_not_repaired_until_the_upgrade_is_finished() {
 fn cluster_with_rate_limit(injected_bugs: InjectedBugs) -> SimulatedZones {
     let mut world = SimulatedZones::new(1);
     world.finish_upgrade();
-    world.injected_bugs = injected_bugs;
+    world.script.injected_bugs = injected_bugs;
     (0..ZONES).for_each(|node| world.restart(node));
     world.run(5_000);
     world.increment(0, "requests").unwrap();

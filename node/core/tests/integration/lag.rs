@@ -19,8 +19,11 @@ const STEP_MS: u64 = 250;
 /// Returns a cluster whose outboxes and Raft logs hold only a few writes.
 fn small_cluster(per_zone: usize, policy: Policy) -> SimulatedZones {
     let mut world = SimulatedZones::with_zone_size(per_zone, 1, policy);
-    (world.bounds.outbox_bytes_max, world.bounds.watch_bytes) = (4_000, 2_000);
-    world.bounds.log_entries_max = 8;
+    (
+        world.script.bounds.outbox_bytes_max,
+        world.script.bounds.watch_bytes,
+    ) = (4_000, 2_000);
+    world.script.bounds.log_entries_max = 8;
     (0..ZONES * per_zone).for_each(|node| world.restart(node));
     world.run(10_000);
     world
@@ -35,7 +38,7 @@ fn bounded() -> Policy {
 }
 
 fn write(world: &mut SimulatedZones, node: usize) -> Result<(), Error> {
-    let key = format!("k{}", world.ms);
+    let key = format!("k{}", world.now_ms);
     world.write(node, &key, &"v".repeat(500)).map(drop)
 }
 
@@ -64,7 +67,7 @@ fn assert_behind_since(world: &mut SimulatedZones, node: usize, zone: u16, since
     let found = lag(world, node, zone);
     assert_eq!(
         (found.lag_ms, found.is_reported()),
-        (world.ms - since_ms, true)
+        (world.now_ms - since_ms, true)
     );
 }
 
@@ -77,7 +80,7 @@ fn lag_of_each_zone_keeps_growing_after_an_overflow_and_a_restart() {
 
     let since = [2, 1].map(|node| {
         world.isolated[node] = true;
-        let since_ms = world.ms;
+        let since_ms = world.now_ms;
         write_for(&mut world, 0, 25_000);
         since_ms
     });
@@ -107,7 +110,7 @@ fn lag_returns_to_normal_after_anti_entropy_while_writes_continue() {
     assert_eq!(lag(&mut world, 0, 3).lag_ms, 0);
 
     world.isolated[2] = true;
-    let since_ms = world.ms;
+    let since_ms = world.now_ms;
     write_for(&mut world, 0, 10_000);
     assert_behind_since(&mut world, 0, 3, since_ms);
 }
@@ -118,7 +121,7 @@ fn max_lag_is_enforced_after_an_overflow_and_a_leader_change() {
     world.finish_upgrade();
     write_for(&mut world, 0, 1_000);
     world.isolated[6..].fill(true);
-    let since_ms = world.ms;
+    let since_ms = world.now_ms;
     write_for(&mut world, 0, MAX_LAG_MS);
 
     // Each node of the zone is absent once, so the leader changes at least once.
@@ -148,14 +151,14 @@ fn zone_that_lost_its_disk_is_behind_by_the_age_of_the_first_write() {
     };
     let mut world = small_cluster(1, policy);
     world.finish_upgrade();
-    let since_ms = world.ms;
+    let since_ms = world.now_ms;
     write_for(&mut world, 0, 10_000);
 
-    world.stalled_sender = Some(0);
+    world.script.stalled_sender = Some(0);
     world.replace_disk(2, MemoryEngine::new());
     world.run(15_000);
 
-    assert_eq!(lag(&mut world, 0, 3).lag_ms, world.ms - since_ms);
+    assert_eq!(lag(&mut world, 0, 3).lag_ms, world.now_ms - since_ms);
 }
 
 #[test]
@@ -187,7 +190,7 @@ fn lag_of_a_sync_zone_keeps_growing_after_the_log_is_compacted() {
     write_for(&mut world, 0, 1_000);
 
     world.isolated[2] = true;
-    let since_ms = world.ms;
+    let since_ms = world.now_ms;
     write_for(&mut world, 0, 20_000);
 
     assert_behind_since(&mut world, 0, 3, since_ms);

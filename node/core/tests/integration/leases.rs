@@ -1,15 +1,9 @@
 //! Tests for leases in a zone of three nodes with several shards.
-//!
-//! The cores use in-memory engines and simulated time, and messages are delivered without delay.
-
-use std::collections::{BTreeMap, VecDeque};
-use std::sync::Arc;
 
 use bytes::Bytes;
 use meridian_causal::{Content, Hlc, OpId};
-use meridian_core::api::inputs_outputs::OperatorNotice;
+use meridian_core::Error;
 use meridian_core::api::lease::{LeaseAcquire, LeaseRecord, LeaseRef};
-use meridian_core::api::peer_message::PeerMessage;
 use meridian_core::api::request::{
     Query, ReadResult, Request, Response, ShardRequest, Write, WriteKind,
 };
@@ -18,31 +12,21 @@ use meridian_core::catalog::{Policy, shard_of};
 use meridian_core::ids::{KeyspaceId, NodeId, RequestId, ShardId};
 use meridian_core::limits::{LEASE_TTL_MS_MAX, LEASES_MAX};
 use meridian_core::reads::serve;
+use meridian_core::scripted::ScriptedNode;
 use meridian_core::store::keys::{LeaseKey, ShardPrefix};
 use meridian_core::store::record::RecordHeader;
-use meridian_core::{Core, Error, Input, Now, Outputs};
-use meridian_storage::{Batch, Durability, Engine, MemoryEngine};
+use meridian_storage::{Batch, Durability, Engine};
 
-use crate::cores;
+use crate::cores::{Cluster, RequestResult, TICK_MS, TestScript, wraps_cluster};
 
 const NODES: usize = 3;
 const SHARDS: u16 = 4;
-const TICK_MS: u64 = 50;
-
-type RequestResult = Result<Response, Error>;
 
 struct LeaseCluster {
-    engines: Vec<Arc<MemoryEngine>>,
-    cores: Vec<Option<Core>>,
-    ms: u64,
-    starts: u8,
-    requests: u64,
-    messages: VecDeque<(usize, usize, PeerMessage)>,
-    isolated: [bool; NODES],
-    responses: BTreeMap<u64, RequestResult>,
-    /// The reports of corrupt data that nodes have made. `None` if the test expects none.
-    damage_reports: Option<Vec<String>>,
+    cluster: Cluster,
 }
+
+wraps_cluster!(LeaseCluster);
 
 fn to_bytes(text: &str) -> Bytes {
     Bytes::copy_from_slice(text.as_bytes())
@@ -65,81 +49,9 @@ fn attempt(name: &str, owner: u128, number: u64, wait: bool) -> LeaseAcquire {
 
 impl LeaseCluster {
     fn new() -> Self {
-        let mut world = Self {
-            engines: (0..NODES).map(|_| Arc::new(MemoryEngine::new())).collect(),
-            cores: (0..NODES).map(|_| None).collect(),
-            ms: 1_000,
-            starts: 0,
-            requests: 0,
-            messages: VecDeque::new(),
-            isolated: [false; NODES],
-            responses: BTreeMap::new(),
-            damage_reports: None,
-        };
-        (0..NODES).for_each(|node| world.start(node));
-        world.run(10_000);
-        world
-    }
-
-    const fn now(&self) -> Now {
-        cores::now(self.ms)
-    }
-
-    fn start(&mut self, node: usize) {
-        self.starts += 1;
-        let policy = Policy::default();
-        let config = cores::config(node, self.starts, 1, NODES, SHARDS, &policy);
-        let engine: Arc<dyn Engine> = self.engines[node].clone();
-        self.cores[node] = Some(Core::open(config, engine, self.now()).unwrap());
-    }
-
-    fn input(&mut self, node: usize, input: Input) {
-        let now = self.now();
-        let mut out = Outputs::default();
-        let Some(core) = &mut self.cores[node] else {
-            return;
-        };
-        core.step(now, input, &mut out);
-        while let Some(turn) = core.turn(now, &mut out) {
-            self.engines[node]
-                .write(&turn.batch, turn.durability)
-                .unwrap();
-            core.on_batch_written(now, &mut out);
-        }
-        for (to, message) in out.messages.drain(..) {
-            let to = cores::index(to);
-            if to == node || !(self.isolated[node] || self.isolated[to]) {
-                self.messages.push_back((node, to, message));
-            }
-        }
-        for notice in &out.notices {
-            if let OperatorNotice::Damaged { detail } = notice {
-                let reports = self.damage_reports.as_mut();
-                reports.expect(detail).push(detail.clone());
-            }
-        }
-        for (id, response) in out.replies {
-            self.responses.insert(id.0, response);
-        }
-        for read in out.reads {
-            let response = serve(&*self.engines[node], read.keyspace, SHARDS, &read.query);
-            self.responses
-                .insert(read.id.0, response.map(Response::Read));
-        }
-    }
-
-    fn deliver_all(&mut self) {
-        while let Some((from, to, message)) = self.messages.pop_front() {
-            let from = cores::node_id(from);
-            self.input(to, Input::Peer { from, message });
-        }
-    }
-
-    fn run(&mut self, ms: u64) {
-        for _ in 0..ms / TICK_MS {
-            self.ms += TICK_MS;
-            (0..NODES).for_each(|node| self.input(node, Input::Tick));
-            self.deliver_all();
+        let script = TestScript::new(1, NODES, SHARDS, Policy::default());
+        Self {
+            cluster: script.bootstrap(1_000, 10_000),
         }
     }
 
@@ -149,27 +61,15 @@ impl LeaseCluster {
         let shard = ShardId(shard_of(name.as_bytes(), SHARDS).0);
         let connected = (0..NODES).filter(|node| !self.isolated[*node]);
         let leaders: Vec<NodeId> = connected
-            .filter_map(|node| self.cores[node].as_ref())
+            .filter_map(|node| self.nodes[node].core.as_ref())
             .filter_map(|core| core.shard_leader(KeyspaceId::DEFAULT, shard))
             .collect();
         usize::try_from(leaders.first().unwrap().0).unwrap() - 1
     }
 
-    fn send(&mut self, node: usize, request: Request, timeout_ms: u64) -> u64 {
-        self.requests += 1;
-        let input = Input::Request {
-            id: RequestId(self.requests),
-            deadline_ns: self.now().after_ms(timeout_ms),
-            request: request.into(),
-        };
-        self.input(node, input);
-        self.deliver_all();
-        self.requests
-    }
-
-    fn acquire(&mut self, node: usize, name: &str, owner: u128, wait_ms: u64) -> u64 {
+    fn acquire(&mut self, node: usize, name: &str, owner: u128, wait_ms: u64) -> RequestId {
         let acquire = attempt(name, owner, 1, wait_ms > 0);
-        self.send(
+        self.send_within(
             node,
             Request::Shard(ShardRequest::LeaseAcquire(acquire)),
             wait_ms.max(1_000),
@@ -182,7 +82,7 @@ impl LeaseCluster {
             lease: lease.clone(),
         });
         let node = self.leader("a");
-        let ended = self.send(node, request, 1_000);
+        let ended = self.send_within(node, request, 1_000);
         assert_eq!(self.take_response(ended), Some(Ok(Response::LeaseEnded)));
     }
 
@@ -190,23 +90,19 @@ impl LeaseCluster {
     /// waiting.
     fn withdraw(&mut self, node: usize, attempt: LeaseAcquire) -> RequestResult {
         let request = Request::Shard(ShardRequest::LeaseAcquire(attempt.into_cancellation()));
-        let id = self.send(node, request, 1_000);
+        let id = self.send_within(node, request, 1_000);
         self.take_response(id).unwrap()
     }
 
-    fn renew(&mut self, node: usize, lease: &LeaseRef) -> u64 {
+    fn renew(&mut self, node: usize, lease: &LeaseRef) -> RequestId {
         let request = Request::Shard(ShardRequest::LeaseRenew {
             keyspace: KeyspaceId::DEFAULT,
             lease: lease.clone(),
         });
-        self.send(node, request, 1_000)
+        self.send_within(node, request, 1_000)
     }
 
-    fn take_response(&mut self, id: u64) -> Option<RequestResult> {
-        self.responses.remove(&id)
-    }
-
-    fn expect_granted(&mut self, id: u64) -> LeaseRef {
+    fn expect_granted(&mut self, id: RequestId) -> LeaseRef {
         match self.take_response(id) {
             Some(Ok(Response::LeaseHeld(grant))) => grant.lease,
             other => panic!("not granted: {other:?}"),
@@ -233,7 +129,7 @@ impl LeaseCluster {
             expires_at_ms: None,
         };
         let lease = lease.clone();
-        let id = self.send(
+        let id = self.send_within(
             node,
             Request::Shard(ShardRequest::Write(write, WriteKind::Leased(lease))),
             1_000,
@@ -243,17 +139,17 @@ impl LeaseCluster {
 
     fn is_live(&self, node: usize, key: &str) -> bool {
         let query = Query::Get { key: to_bytes(key) };
-        let response = serve(&*self.engines[node], KeyspaceId::DEFAULT, SHARDS, &query).unwrap();
+        let response = serve(
+            &*self.nodes[node].engine,
+            KeyspaceId::DEFAULT,
+            SHARDS,
+            &query,
+        )
+        .unwrap();
         let ReadResult::Key(set) = response else {
             panic!("another answer: {response:?}")
         };
         set.has_live()
-    }
-
-    fn isolate(&mut self, node: usize) {
-        self.isolated[node] = true;
-        self.messages
-            .retain(|(from, to, _)| *from != node && *to != node);
     }
 }
 
@@ -301,7 +197,7 @@ fn waiters_get_the_lease_in_arrival_order() {
     let mut world = LeaseCluster::new();
     let mut holder = world.acquire_now("a", 1);
     let node = world.leader("a");
-    let waiting: Vec<u64> = (2..5)
+    let waiting: Vec<RequestId> = (2..5)
         .map(|owner| world.acquire(node, "a", owner, 20_000))
         .collect();
     for id in waiting {
@@ -362,7 +258,7 @@ fn withdrawal_keeps_a_lease_that_a_later_attempt_has_received() {
     let undelivered = world.acquire(node, "a", 2, 0);
     let lease = world.expect_granted(undelivered);
     let retry = Request::Shard(ShardRequest::LeaseAcquire(attempt("a", 2, 2, true)));
-    let retried = world.send((node + 1) % NODES, retry, 1_000);
+    let retried = world.send_within((node + 1) % NODES, retry, 1_000);
     assert_eq!(world.expect_granted(retried), lease);
     for number in [1, 2] {
         let result = world.withdraw(node, attempt("a", 2, number, true));
@@ -380,7 +276,7 @@ fn retry_of_a_waiting_request_takes_over_its_queue_position() {
     let first = world.acquire(node, "a", 2, 20_000);
     let other = world.acquire(node, "a", 3, 20_000);
     let retry = Request::Shard(ShardRequest::LeaseAcquire(attempt("a", 2, 2, true)));
-    let second = world.send(node, retry, 20_000);
+    let second = world.send_within(node, retry, 20_000);
     assert_eq!(world.take_response(first), Some(Err(Error::LeaseHeld)));
     world.release(&holder);
     assert!(world.expect_granted(second).token > holder.token);
@@ -466,7 +362,7 @@ fn version_with_a_ttl_expires_on_every_node() {
         },
         expires_at_ms: Some(world.now().wall_ms + 2_000),
     };
-    let written = world.send(node, Request::from(write), 1_000);
+    let written = world.send_within(node, Request::from(write), 1_000);
     assert!(matches!(
         world.take_response(written),
         Some(Ok(Response::Written(_)))
@@ -494,7 +390,7 @@ fn acquire_with_an_invalid_name_or_ttl_is_rejected_immediately() {
             op_id: OpId { stamp_ms: 1, id: 1 },
             wait: false,
         }));
-        let id = world.send(node, request, 1_000);
+        let id = world.send_within(node, request, 1_000);
         let response = world.take_response(id);
         assert!(
             matches!(
@@ -515,15 +411,16 @@ fn new_leader_reports_an_unreadable_lease_record() {
         keyspace: KeyspaceId::DEFAULT,
         shard: shard_of(b"a", SHARDS),
     };
-    for engine in &world.engines {
+    for ScriptedNode { engine, .. } in &world.nodes {
         let mut batch = Batch::default();
         batch.put(LeaseKey::encode(prefix, b"a"), to_bytes("not a record"));
         engine.write(&batch, Durability::Synced).unwrap();
     }
-    world.damage_reports = Some(Vec::new());
-    world.isolate(world.leader("a"));
+    world.script.allows_damage = true;
+    let leader = world.leader("a");
+    world.isolate(leader);
     world.run(5_000);
-    assert_ne!(world.damage_reports, Some(Vec::new()));
+    assert_ne!(world.script.damage_reports, [""; 0]);
 }
 
 #[test]
@@ -548,11 +445,12 @@ fn full_lease_table_accepts_the_retry_of_an_owner_but_no_new_lease() {
             record.clone(),
         );
     }
-    for engine in &world.engines {
+    for ScriptedNode { engine, .. } in &world.nodes {
         engine.write(&batch, Durability::Synced).unwrap();
     }
     // The next leader loads the stored leases.
-    world.isolate(world.leader("a"));
+    let leader = world.leader("a");
+    world.isolate(leader);
     world.run(5_000);
 
     let last = world.acquire_now("a", 1);

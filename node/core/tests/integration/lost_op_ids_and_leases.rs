@@ -233,7 +233,7 @@ fn lock_that_may_still_be_held_is_not_granted_during_the_grace_period() {
     let request = acquire_request(&world, world.keyspace(LOST), 3, true);
     let waited = world.request_within(LOST, request, 5_000);
     assert_eq!(waited.unwrap_err().reason(), "LEASE_HELD");
-    world.ms += remaining_ms;
+    world.now_ms += remaining_ms;
     world.run(5_000);
     lock(&mut world, 2).unwrap();
     assert_eq!(
@@ -250,7 +250,7 @@ fn restart_or_second_disk_loss_restarts_the_grace_period() {
     run_until_rebuilt(&mut world);
     let first_ms = expect_grace_period(lock(&mut world, 2));
     for lose_disk in [false, true] {
-        world.ms += LEASE_TTL_MS_MAX / 2;
+        world.now_ms += LEASE_TTL_MS_MAX / 2;
         if lose_disk {
             world.replace_disk(LOST, MemoryEngine::new());
         } else {
@@ -370,7 +370,7 @@ fn keyspace_that_never_had_a_lock_has_no_grace_period() {
     let mut world = upgraded_cluster(Policy::default());
     let before = create_keyspace(&mut world, "before");
     world.run(1_000);
-    world.nodes[LOST].core = None;
+    world.stop(LOST);
     world.run(10_000);
     let meanwhile = create_keyspace(&mut world, "meanwhile");
     world.replace_disk(LOST, MemoryEngine::new());

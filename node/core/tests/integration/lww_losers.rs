@@ -38,7 +38,7 @@ fn create_conflict(world: &mut SimulatedZones, partition_ms: u64) {
 fn upgraded_cluster(injected_bugs: InjectedBugs) -> SimulatedZones {
     let mut world = SimulatedZones::new(1);
     world.finish_upgrade();
-    world.injected_bugs = injected_bugs;
+    world.script.injected_bugs = injected_bugs;
     (0..ZONES).for_each(|node| world.restart(node));
     world.run(CONVERGE_MS);
     world

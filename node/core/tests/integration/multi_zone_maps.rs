@@ -52,7 +52,7 @@ fn cluster_with_map(ttl_ms: Option<u64>) -> SimulatedZones {
         write(&mut world, 0, Content::SetExpiry, ttl_ms);
     }
     world.run(1_000);
-    world.stalled_sender = Some(1);
+    world.script.stalled_sender = Some(1);
     world
 }
 

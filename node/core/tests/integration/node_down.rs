@@ -99,7 +99,7 @@ fn assert_all_read(world: &mut SimulatedZones, node: usize, level: ReadLevel, te
 }
 
 fn stop(world: &mut SimulatedZones, node: usize) {
-    world.nodes[node].core = None;
+    world.stop(node);
 }
 
 fn missing_replicas(world: &SimulatedZones, node: usize) -> usize {
@@ -214,10 +214,10 @@ fn standby_replicas_add_no_traffic_between_zones() {
     let bytes = [1, 3].map(|per_zone| {
         let mut world = mirrored_cluster(per_zone);
         world.run(SETTLE_MS);
-        world.cross_zone_bytes = 0;
+        world.script.cross_zone_bytes = 0;
         write_all(&mut world, 0, &"v".repeat(10_000));
         world.run(2_000);
-        world.cross_zone_bytes
+        world.script.cross_zone_bytes
     });
     assert!(
         bytes[0] >= 2 * KEYS * 10_000 && bytes[1] < bytes[0] * 11 / 10,
@@ -330,7 +330,7 @@ fn request_to_a_dead_leader_fails_as_soon_as_the_node_counts_as_down() {
         let (forwarder, leader) = forwarder_and_leader(&mut world);
         stop(&mut world, leader);
         let write = world.write_request(forwarder, &key(0), "v");
-        let id = world.submit(forwarder, write);
+        let id = world.send(forwarder, write);
         let node = cores::node_id(leader);
         if is_announced {
             let condition = NodeCondition::Stopping;
@@ -389,14 +389,10 @@ fn close_link(world: &mut SimulatedZones, to: usize, from: usize) {
 
 /// Sends a write of `key(0)` to `node`, and returns the nodes to which it is forwarded.
 fn write_receivers(world: &mut SimulatedZones, node: usize) -> Vec<usize> {
-    let input = Input::Request {
-        id: RequestId(u64::from(u32::MAX)),
-        deadline_ns: world.now().after_ms(1_000),
-        request: world.write_request(node, &key(0), "w").into(),
-    };
+    let request = world.write_request(node, &key(0), "w");
     world.deliver_all();
-    world.input(node, input);
-    world.messages.iter().map(|(_, to, _)| *to).collect()
+    world.submit(node, request);
+    world.messages.iter().map(|envelope| envelope.to).collect()
 }
 
 #[test]
@@ -479,11 +475,11 @@ fn every_node_can_wait_for_the_next_change_of_a_shard() {
         let next = changes_request(&world, node, ChangesRequest::NextPosition(known));
         let idle = world.request_within(node, next.clone(), 3_000);
         assert!(matches!(idle, Err(Error::Stale { .. })), "{idle:?}");
-        let poll = world.submit(node, next);
+        let poll = world.send(node, next);
         assert_eq!(world.take_response(poll), None);
         for number in 0..KEYS {
             let write = world.write_request(0, &key(number), "v");
-            world.submit(0, write);
+            world.send(0, write);
         }
         world.run(100);
         assert!(position(world.take_response(poll).unwrap()).is_after(known));
@@ -553,7 +549,7 @@ fn write_that_waits_for_a_zone_during_a_leadership_transfer_succeeds_when_retrie
     let (leader, slow) = (cores::index(node), (cores::index(node) + 1) % ZONES);
     world.isolated[slow] = true;
     let write = world.write_request(leader, &key(0), "w");
-    let id = world.submit(leader, write.clone());
+    let id = world.send(leader, write.clone());
     assert_eq!(world.take_response(id), None);
     // The leader must not choose the unreachable replica as its successor.
     for node in [node, cores::node_id(slow)] {

@@ -108,7 +108,7 @@ fn assert_replicates_despite(world: &mut SimulatedZones, blocked: &DirectedLinks
         }
     }
     assert_eq!(leaders(world), before, "{blocked:?}");
-    assert_eq!(world.damage_reports, Vec::<String>::new());
+    assert_eq!(world.script.damage_reports, Vec::<String>::new());
 }
 
 #[test]
@@ -202,7 +202,7 @@ fn fully_partitioned_zone_stays_isolated_and_keeps_its_leaders() {
 fn partitioned_node_with_an_empty_disk_recovers_all_data() {
     for (node, joins) in nodes_of(0).flat_map(|node| [(node, false), (node, true)]) {
         let mut world = new_cluster(policy_for(Mode::Async));
-        world.is_joining = joins;
+        world.script.is_joining = joins;
         let keys = write_keys(&mut world, 0);
         world.run(RECOVERY_MS);
         let outbound: DirectedLinks = (1..ZONES)

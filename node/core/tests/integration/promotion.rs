@@ -204,7 +204,7 @@ fn promoted_mirror_contains_exactly_the_last_cut() {
     let divergence = divergence(&world, NEW);
     assert_eq!(divergence.recovery, WriteRecoveryStatus::Pending);
     assert!(divergence.point.last_contact_ms >= divergence.point.cut_ms);
-    assert_eq!(world.damage_reports, [""; 0]);
+    assert_eq!(world.script.damage_reports, [""; 0]);
 }
 
 #[test]
@@ -247,7 +247,7 @@ fn old_home_writes_after_the_cut_are_recovered_as_siblings_or_newest_and_are_lis
         mirrored_values(&mut world, OLD, "changed by the old"),
         ["old again"]
     );
-    assert_eq!(world.damage_reports, [""; 0]);
+    assert_eq!(world.script.damage_reports, [""; 0]);
 }
 
 #[test]
@@ -273,7 +273,7 @@ fn returning_old_home_rejects_writes_even_after_a_restart() {
 /// a failover to the third zone.
 fn count_acked_and_lost_writes(injected_bugs: InjectedBugs) -> (usize, usize) {
     let mut world = mirrored_cluster();
-    world.injected_bugs = injected_bugs;
+    world.script.injected_bugs = injected_bugs;
     for node in 0..ZONES {
         world.start(node);
     }
@@ -349,7 +349,7 @@ fn promotion_while_the_home_zone_is_running_loses_no_write() {
     for key in &acknowledged {
         assert_eq!(values(&world, NEW, key), [key.as_str()], "{key}");
     }
-    assert_eq!(world.damage_reports, [""; 0]);
+    assert_eq!(world.script.damage_reports, [""; 0]);
 }
 
 #[test]
@@ -392,8 +392,8 @@ fn write_many_keys(world: &mut SimulatedZones) -> usize {
         world.write(OLD, &format!("key {number}"), "cut").unwrap();
     }
     world.run(3_000);
-    let full_bytes = world.cross_zone_bytes / 2;
-    world.cross_zone_bytes = 0;
+    let full_bytes = world.script.cross_zone_bytes / 2;
+    world.script.cross_zone_bytes = 0;
     full_bytes
 }
 
@@ -415,7 +415,7 @@ fn planned_failover_sends_only_the_data_that_mirrors_are_missing() {
         assert_eq!(mirrored_values(&mut world, mirror, "key 7"), ["later"]);
         assert_eq!(mirrored_values(&mut world, mirror, "key 8"), ["cut"]);
     }
-    let sent_bytes = world.cross_zone_bytes;
+    let sent_bytes = world.script.cross_zone_bytes;
     assert!(
         sent_bytes < full_bytes / 2,
         "{sent_bytes} bytes of {full_bytes}, to three zones"
@@ -448,12 +448,12 @@ fn failback_to_a_returned_old_home_sends_only_differences() {
     assert_eq!(values(&world, OLD, "key 9"), ["new"]);
     assert_eq!(values(&world, OLD, "key 8"), ["cut"]);
     assert_eq!(mirrored_values(&mut world, NEW, "key 9"), ["new"]);
-    let sent_bytes = world.cross_zone_bytes;
+    let sent_bytes = world.script.cross_zone_bytes;
     assert!(
         sent_bytes < full_bytes,
         "{sent_bytes} bytes of {full_bytes}, to five zones"
     );
-    assert_eq!(world.damage_reports, [""; 0]);
+    assert_eq!(world.script.damage_reports, [""; 0]);
 }
 
 #[test]

@@ -3,7 +3,6 @@
 //!
 //! The cores use in-memory engines and simulated time, and messages are delivered without delay.
 
-use meridian_core::ids::NodeId;
 use meridian_core::{Error, Input};
 
 use crate::three_zones::{SimulatedZones, TICK_MS};
@@ -91,18 +90,16 @@ fn quarantine_rejects_writes_but_keeps_data_readable_until_the_control_group_res
     world.isolated[0] = false;
     // The first tick makes the other zones send their messages. The control group cannot commit
     // anything within that tick.
-    world.ms += TICK_MS;
+    world.now_ms += TICK_MS;
     world.input(1, Input::Tick);
     let messages: Vec<_> = world.messages.drain(..).collect();
-    for (from, to, message) in messages {
-        let from = NodeId(u64::try_from(from).unwrap() + 1);
-        world.input(to, Input::Peer { from, message });
+    for envelope in messages {
+        world.deliver(envelope);
     }
-    while world.damage_reports.is_empty() {
-        world.ms += TICK_MS;
-        for (from, to, message) in std::mem::take(&mut world.messages) {
-            let from = NodeId(u64::try_from(from).unwrap() + 1);
-            world.input(to, Input::Peer { from, message });
+    while world.script.damage_reports.is_empty() {
+        world.now_ms += TICK_MS;
+        for envelope in std::mem::take(&mut world.messages) {
+            world.deliver(envelope);
         }
         world.input(1, Input::Tick);
     }
@@ -122,12 +119,11 @@ fn quarantine_survives_a_restart() {
     let mut world = rolled_back_cluster();
     world.write(0, "new", "since").unwrap();
     world.isolated[0] = false;
-    while world.damage_reports.is_empty() {
-        world.ms += TICK_MS;
+    while world.script.damage_reports.is_empty() {
+        world.now_ms += TICK_MS;
         world.input(1, Input::Tick);
-        for (from, to, message) in std::mem::take(&mut world.messages) {
-            let from = NodeId(u64::try_from(from).unwrap() + 1);
-            world.input(to, Input::Peer { from, message });
+        for envelope in std::mem::take(&mut world.messages) {
+            world.deliver(envelope);
         }
     }
     let image = world.nodes[0].engine.durable_copy();
@@ -155,7 +151,7 @@ fn ordinary_restart_does_not_cause_a_quarantine() {
     let old_incarnation = world.incarnation(0);
     world.isolated[0] = false;
     world.run(20_000);
-    assert_eq!(world.damage_reports, Vec::<String>::new());
+    assert_eq!(world.script.damage_reports, Vec::<String>::new());
     assert_eq!(world.incarnation(0), old_incarnation);
     assert_eq!(world.converged_values("k"), ["3"]);
 }
@@ -173,5 +169,5 @@ fn unreachable_zone_delays_replication_after_a_restart_only_briefly() {
     world.isolated[2] = false;
     world.run(20_000);
     assert_eq!(world.converged_values("k"), ["1"]);
-    assert_eq!(world.damage_reports, Vec::<String>::new());
+    assert_eq!(world.script.damage_reports, Vec::<String>::new());
 }

@@ -9,6 +9,7 @@ use meridian_core::api::peer_message::{PeerMessage, ReplicationMessage};
 use meridian_core::api::request::{Request, ShardRequest, Write, WriteKind};
 use meridian_core::api::write::WriteIntent;
 use meridian_core::limits::REPLICATION_INTERVAL_MS;
+use meridian_core::scripted::Envelope;
 
 use crate::three_zones::SimulatedZones;
 
@@ -26,9 +27,9 @@ fn cluster_after_one_write(shards: u16) -> SimulatedZones {
 /// Lets zone 1 do its pending work without a new input. Returns the number of queued messages that
 /// replicate writes, and the number of writes in them.
 fn count_sent(world: &mut SimulatedZones) -> (usize, usize) {
-    world.run_turns(0, None);
+    world.wake(0);
     let mut counts = (0, 0);
-    for (_, _, message) in &world.messages {
+    for Envelope { message, .. } in &world.messages {
         if let PeerMessage::Replication { body, .. } = message
             && let ReplicationMessage::Effects { effects, .. } = body
         {
@@ -50,9 +51,9 @@ fn writes_in_quick_succession_are_batched_across_shards_and_sent_after_the_inter
         wakes_at_ns,
         Some(world.now().after_ms(REPLICATION_INTERVAL_MS))
     );
-    world.ms += REPLICATION_INTERVAL_MS - 1;
+    world.now_ms += REPLICATION_INTERVAL_MS - 1;
     assert_eq!(count_sent(&mut world), (0, 0));
-    world.ms += 1;
+    world.now_ms += 1;
     assert_eq!(count_sent(&mut world), (2 * usize::from(SHARDS), 2 * 40));
     let wakes_at_ns = world.nodes[0].core.as_ref().unwrap().next_wakeup_ns();
     assert_eq!(wakes_at_ns, None, "nothing is left to say");
@@ -77,8 +78,8 @@ fn write_that_waits_for_other_zones_is_sent_immediately() {
         Request::Shard(ShardRequest::Write(write, WriteKind::Zones(2))),
     );
     // The write has arrived in the other zones, where it waits for the next round of merges.
-    world.ms += REPLICATION_INTERVAL_MS;
-    (1..3).for_each(|node| world.run_turns(node, None));
+    world.now_ms += REPLICATION_INTERVAL_MS;
+    (1..3).for_each(|node| world.wake(node));
     assert_eq!(world.converged_values("second"), ["v"]);
 }
 
@@ -89,28 +90,28 @@ fn effects_in_both_directions_need_no_separate_acknowledgements() {
         // The first round still sends acknowledgements for earlier effects, so counting starts
         // later.
         if round == 2 {
-            world.subscriptions = 0;
+            world.script.subscriptions = 0;
         }
         for zone in 0..3 {
             world.write(zone, &format!("key{zone}"), "v").unwrap();
         }
-        world.ms += REPLICATION_INTERVAL_MS;
+        world.now_ms += REPLICATION_INTERVAL_MS;
         for zone in 0..3 {
-            world.run_turns(zone, None);
+            world.wake(zone);
         }
         world.deliver_all();
     }
-    assert_eq!(world.subscriptions, 0);
+    assert_eq!(world.script.subscriptions, 0);
 }
 
 #[test]
 fn idle_shards_resubscribe_once_a_second_and_send_a_new_write_immediately() {
     let mut world = cluster_after_one_write(SHARDS);
     world.run(5_000);
-    world.subscriptions = 0;
+    world.script.subscriptions = 0;
     world.run(10_000);
     let once_a_second = 3 * 2 * usize::from(SHARDS) * 10;
-    let sent = world.subscriptions;
+    let sent = world.script.subscriptions;
     assert!(sent <= once_a_second * 5 / 4, "{sent} in 10 s");
     assert!(
         sent >= once_a_second / 2,

@@ -61,9 +61,9 @@ fn write_that_is_not_persisted_before_a_crash_leaves_no_trace() {
     world.run(10_000);
     assert_eq!(world.converged_values("k"), ["second"]);
     assert!(
-        world.damage_reports.is_empty(),
+        world.script.damage_reports.is_empty(),
         "{:?}",
-        world.damage_reports
+        world.script.damage_reports
     );
 }
 
@@ -82,9 +82,9 @@ fn persisted_write_survives_a_crash_even_if_it_was_not_acknowledged() {
     world.run(10_000);
     assert_eq!(world.converged_values("k"), ["second"]);
     assert!(
-        world.damage_reports.is_empty(),
+        world.script.damage_reports.is_empty(),
         "{:?}",
-        world.damage_reports
+        world.script.damage_reports
     );
 }
 

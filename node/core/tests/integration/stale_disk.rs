@@ -8,6 +8,7 @@ use meridian_core::api::request::ReadLevel;
 use meridian_core::api::store_validity::{StoreRejection, StoreValidity};
 use meridian_core::catalog::Policy;
 use meridian_core::ids::NodeId;
+use meridian_core::scripted::Envelope;
 use meridian_core::{Error, Input};
 use meridian_storage::MemoryEngine;
 
@@ -61,7 +62,7 @@ fn node_on_a_stale_disk_rejects_requests_in_zones_of_any_size() {
         for level in LEVELS {
             assert_eq!(world.get(0, "k", level).unwrap(), ["since"]);
         }
-        assert_eq!(world.damage_reports, Vec::<String>::new());
+        assert_eq!(world.script.damage_reports, Vec::<String>::new());
     }
 }
 
@@ -90,7 +91,7 @@ fn writes_accepted_by_an_isolated_node_on_a_stale_disk_are_not_lost() {
     }
     assert_eq!(world.converged_values("k"), ["since"]);
     world.assert_equal_digests();
-    assert_eq!(world.damage_reports, Vec::<String>::new());
+    assert_eq!(world.script.damage_reports, Vec::<String>::new());
 }
 
 #[test]
@@ -111,7 +112,7 @@ fn running_node_stops_serving_when_it_learns_that_it_was_replaced() {
     world.write(0, "k", "before").unwrap();
     world.run(1_000);
     let empty = MemoryEngine::new();
-    let mut running = world.take_node(0);
+    let mut running = std::mem::take(&mut world.nodes[0]);
     world.replace_disk(0, empty);
     world.run(20_000);
     std::mem::swap(&mut world.nodes[0], &mut running);
@@ -161,7 +162,7 @@ fn nodes_that_restart_together_validate_each_others_stores() {
 fn stale_disk_is_detected_from_a_response_of_the_previous_release() {
     let (mut world, old) = cluster_with_replaced_disk(1);
     world.replace_disk(0, old);
-    world.ms += TICK_MS;
+    world.now_ms += TICK_MS;
     world.input(0, Input::Tick);
     let store = |message: PeerMessage| {
         if let PeerMessage::Admission(AdmissionMessage::Hello { store, .. }) = message {
@@ -171,7 +172,7 @@ fn stale_disk_is_detected_from_a_response_of_the_previous_release() {
         }
     };
     let sent = std::mem::take(&mut world.messages).into_iter();
-    let mut stores = sent.filter_map(|(_, _, message)| store(message));
+    let mut stores = sent.filter_map(|Envelope { message, .. }| store(message));
     let response = AdmissionMessage::HelloResponse {
         run: 0,
         earlier_progress: 0,

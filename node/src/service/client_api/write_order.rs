@@ -10,7 +10,7 @@ use crate::cores::CoreSubmission;
 /// Splits `batch` into rounds in which all requests for a key have the same traffic class. The
 /// caller must complete each round before it submits the next.
 pub(super) fn split_into_rounds(batch: Vec<CoreSubmission>) -> Vec<Vec<CoreSubmission>> {
-    let class_of = |submission: &CoreSubmission| TrafficClass::of_request(&submission.request);
+    let class_of = |submission: &CoreSubmission| TrafficClass::of_request(&submission.request.body);
     if batch
         .iter()
         .all(|submission| class_of(submission) == TrafficClass::Urgent)

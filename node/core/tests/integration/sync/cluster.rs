@@ -1,16 +1,8 @@
 //! A test cluster with a `sync` keyspace and three zones of one or two nodes each.
-//!
-//! The cores use in-memory engines and simulated time, and messages are delivered without delay.
 
-use std::collections::{BTreeMap, VecDeque};
-use std::sync::Arc;
-
-use crate::cores::{self, index, node_id, now};
 use bytes::Bytes;
 use meridian_causal::{Content, OpId};
-use meridian_core::api::inputs_outputs::OperatorNotice;
 use meridian_core::api::node_condition::NodeCondition;
-use meridian_core::api::peer_message::PeerMessage;
 use meridian_core::api::read_levels::AnnotatedRead;
 use meridian_core::api::request::{
     GroupStatus, LocalRequest, Query, Read, ReadLevel, ReadResult, Receipt, Request, Response,
@@ -19,31 +11,26 @@ use meridian_core::api::request::{
 use meridian_core::api::write::WriteIntent;
 use meridian_core::catalog::{Mode, Policy, shard_of};
 use meridian_core::ids::{KeyspaceId, RequestId};
-use meridian_core::{Core, Error, Input, Outputs};
-use meridian_storage::{Durability, Engine, MemoryEngine};
+use meridian_core::scripted::Envelope;
+use meridian_core::{Error, Input};
+use meridian_storage::Durability;
 
-/// The interval at which every core receives a tick.
-pub(crate) const TICK_MS: u64 = 50;
+use crate::cores::{Cluster, TestScript, node_id, wraps_cluster};
+
+pub(crate) use crate::cores::TICK_MS;
 
 /// The longest time without a leader before an election starts, as set by `TimingConfig::default()`.
 pub(crate) const ELECTION_MS: u64 = 500;
 
 const SHARDS: u16 = 1;
 
-pub(crate) type RequestResult = Result<Response, Error>;
-
 /// A simulated cluster of three zones with a `sync` keyspace. Nodes are indexed from 0, zone by
 /// zone.
 pub(crate) struct SyncCluster {
-    engines: Vec<Arc<MemoryEngine>>,
-    cores: Vec<Core>,
-    ms: u64,
-    requests: u64,
-    messages: VecDeque<(usize, usize, PeerMessage)>,
-    /// For each node, whether all its messages to and from other nodes are dropped.
-    pub(crate) isolated: Vec<bool>,
-    responses: BTreeMap<u64, RequestResult>,
+    cluster: Cluster,
 }
+
+wraps_cluster!(SyncCluster);
 
 impl SyncCluster {
     /// Starts three zones of `per_zone` nodes with one shard, and runs them long enough to elect a
@@ -58,88 +45,17 @@ impl SyncCluster {
             mode: Mode::Sync,
             ..policy
         };
-        let now = now(1_000);
-        let engines: Vec<Arc<MemoryEngine>> = (0..3 * per_zone)
-            .map(|_| Arc::new(MemoryEngine::new()))
-            .collect();
-        let open = |(index, engine): (usize, &Arc<MemoryEngine>)| {
-            let start = u8::try_from(index).unwrap() + 1;
-            let config = cores::config(index, start, 3, per_zone, shards, &policy);
-            let engine: Arc<dyn Engine> = engine.clone();
-            Core::open(config, engine, now).unwrap()
-        };
-        let cores = engines.iter().enumerate().map(open).collect();
-        let mut world = Self {
-            isolated: vec![false; engines.len()],
-            engines,
-            cores,
-            ms: 1_000,
-            requests: 0,
-            messages: VecDeque::new(),
-            responses: BTreeMap::new(),
-        };
-        world.run(10_000);
-        world
-    }
-
-    fn input(&mut self, node: usize, input: Input) {
-        let mut out = Outputs::default();
-        self.cores[node].step(now(self.ms), input, &mut out);
-        self.run_turns(node, out);
-    }
-
-    /// Runs one turn (event-loop iteration) of a node. Returns whether the turn's write batch was
-    /// synced or only buffered, or `None` if the node had no work.
-    fn run_turn(&mut self, node: usize, out: &mut Outputs) -> Option<Durability> {
-        let now = now(self.ms);
-        let turn = self.cores[node].turn(now, out)?;
-        self.engines[node]
-            .write(&turn.batch, turn.durability)
-            .unwrap();
-        self.cores[node].on_batch_written(now, out);
-        Some(turn.durability)
-    }
-
-    fn run_turns(&mut self, node: usize, mut out: Outputs) {
-        while self.run_turn(node, &mut out).is_some() {}
-        self.route_outputs(node, out);
-    }
-
-    fn route_outputs(&mut self, node: usize, mut out: Outputs) {
-        for (to, message) in out.messages.drain(..) {
-            let to = index(to);
-            if to == node || !(self.isolated[node] || self.isolated[to]) {
-                self.messages.push_back((node, to, message));
-            }
-        }
-        for notice in &out.notices {
-            assert!(
-                !matches!(notice, OperatorNotice::Damaged { .. }),
-                "{notice:?}"
-            );
-        }
-        for (id, response) in out.replies {
-            self.responses.insert(id.0, response);
-        }
-        for read in out.reads {
-            let response = read.serve(&*self.engines[node], SHARDS);
-            self.responses
-                .insert(read.id.0, response.map(Response::Read));
-        }
-    }
-
-    fn deliver_all(&mut self) {
-        while let Some((from, to, message)) = self.messages.pop_front() {
-            let from = node_id(from);
-            self.input(to, Input::Peer { from, message });
+        let script = TestScript::new(3, per_zone, shards, policy);
+        Self {
+            cluster: script.bootstrap(60_000, 10_000),
         }
     }
 
     /// Advances time by `ms` without sending a tick, so a core does work only if it has asked to be
     /// woken.
-    pub(crate) fn wake(&mut self, ms: u64) {
-        self.ms += ms;
-        (0..self.cores.len()).for_each(|node| self.run_turns(node, Outputs::default()));
+    pub(crate) fn wake_after(&mut self, ms: u64) {
+        self.now_ms += ms;
+        (0..self.nodes.len()).for_each(|node| self.wake(node));
         self.deliver_all();
     }
 
@@ -148,36 +64,29 @@ impl SyncCluster {
     ///
     /// Returns whether that iteration's writes were synced or only buffered, and the request id of
     /// the put.
-    pub(crate) fn deliver_with_put(&mut self, value: &'static str) -> (Durability, u64) {
-        let (from, node, message) = self.messages.pop_front().unwrap();
-        let from = node_id(from);
-        let (now, mut out) = (now(self.ms), Outputs::default());
-        self.cores[node].step(now, Input::Peer { from, message }, &mut out);
-        self.requests += 1;
-        let put = Input::Request {
-            id: RequestId(self.requests),
-            deadline_ns: now.after_ms(60_000),
-            request: self.build_write(value).into(),
+    pub(crate) fn deliver_with_put(&mut self, value: &'static str) -> (Durability, RequestId) {
+        let Envelope { from, to, message } = self.messages.pop_front().unwrap();
+        let peer = Input::Peer {
+            from: node_id(from),
+            message,
         };
-        self.cores[node].step(now, put, &mut out);
-        let durability = self.run_turn(node, &mut out).unwrap();
-        self.route_outputs(node, out);
-        (durability, self.requests)
-    }
+        let write = Write {
+            op_id: OpId {
+                stamp_ms: 1,
+                id: u128::from(self.requests) + 1,
+            },
+            ..self.build_write(value)
+        };
+        let (id, put) = self.next_request(to, write, 60_000);
 
-    /// Advances time by `ms`. Every tick is followed by the delivery of all messages.
-    pub(crate) fn run(&mut self, ms: u64) {
-        for _ in 0..ms / TICK_MS {
-            self.ms += TICK_MS;
-            (0..self.cores.len()).for_each(|node| self.input(node, Input::Tick));
-            self.deliver_all();
-        }
+        let durability = self.drive(to, 0, vec![peer, put], 1);
+        (durability.unwrap(), id)
     }
 
     /// Sets the health of a node, such as being low on disk space, and notifies all nodes of it.
     pub(crate) fn set_condition(&mut self, node: usize, condition: NodeCondition) {
         let id = node_id(node);
-        for core in 0..self.cores.len() {
+        for core in 0..self.nodes.len() {
             self.input(
                 core,
                 Input::NodeCondition {
@@ -202,7 +111,7 @@ impl SyncCluster {
 
     /// Returns the leader among the nodes that are not isolated, if there is one.
     pub(crate) fn leader(&mut self) -> Option<usize> {
-        let connected: Vec<usize> = (0..self.cores.len())
+        let connected: Vec<usize> = (0..self.nodes.len())
             .filter(|node| !self.isolated[*node])
             .collect();
         connected
@@ -211,36 +120,10 @@ impl SyncCluster {
     }
 
     /// Delivers at most `count` messages.
-    pub(crate) fn deliver(&mut self, count: usize) {
+    pub(crate) fn deliver_some(&mut self, count: usize) {
         for _ in 0..count {
-            let Some((from, to, message)) = self.messages.pop_front() else {
-                return;
-            };
-            let from = node_id(from);
-            self.input(to, Input::Peer { from, message });
+            self.deliver_one();
         }
-    }
-
-    pub(crate) fn send(&mut self, node: usize, request: Request) -> u64 {
-        let id = self.submit(node, request);
-        self.deliver_all();
-        id
-    }
-
-    /// Submits a request to a node without delivering any messages, and returns the request id.
-    pub(crate) fn submit(&mut self, node: usize, request: Request) -> u64 {
-        self.requests += 1;
-        let input = Input::Request {
-            id: RequestId(self.requests),
-            deadline_ns: now(self.ms).after_ms(60_000),
-            request: request.into(),
-        };
-        self.input(node, input);
-        self.requests
-    }
-
-    pub(crate) fn take_response(&mut self, id: u64) -> Option<RequestResult> {
-        self.responses.remove(&id)
     }
 
     fn build_write(&self, value: &str) -> Write {
@@ -255,19 +138,19 @@ impl SyncCluster {
         }
     }
 
-    pub(crate) fn put(&mut self, node: usize, value: &str) -> u64 {
+    pub(crate) fn put(&mut self, node: usize, value: &str) -> RequestId {
         let write = self.build_write(value);
         self.send(node, Request::from(write))
     }
 
     /// Submits a put without delivering any messages, and returns the request id.
-    pub(crate) fn submit_put(&mut self, node: usize, value: &str) -> u64 {
+    pub(crate) fn submit_put(&mut self, node: usize, value: &str) -> RequestId {
         let write = self.build_write(value);
         self.submit(node, Request::from(write))
     }
 
     /// Sends a put that must reach the given number of zones, and returns the request id.
-    pub(crate) fn put_to_zones(&mut self, node: usize, value: &str, zones: u16) -> u64 {
+    pub(crate) fn put_to_zones(&mut self, node: usize, value: &str, zones: u16) -> RequestId {
         let write = self.build_write(value);
         self.send(
             node,
@@ -292,7 +175,7 @@ impl SyncCluster {
         }
     }
 
-    pub(crate) fn get(&mut self, node: usize, level: ReadLevel) -> u64 {
+    pub(crate) fn get(&mut self, node: usize, level: ReadLevel) -> RequestId {
         let read = Read {
             keyspace: KeyspaceId::DEFAULT,
             level,

@@ -71,7 +71,7 @@ fn followers_learn_of_a_commit_quickly_without_a_further_append() {
         let found = world.get_ok(*node, ReadLevel::Eventual);
         assert_eq!(found, ["old"], "the next append was to tell it");
     }
-    world.wake(COMMIT_NOTIFY_DELAY_MS);
+    world.wake_after(COMMIT_NOTIFY_DELAY_MS);
     for node in others {
         assert_eq!(world.get_ok(node, ReadLevel::Eventual), ["new"]);
     }
@@ -83,12 +83,12 @@ fn response_does_not_wait_for_the_fsync_of_a_later_write() {
     let leader = world.leader().unwrap();
     let first = world.submit_put(leader, "first");
     // Both followers persist the entry. Their acknowledgements are still in flight.
-    world.deliver(2);
+    world.deliver_some(2);
     let (durability, second) = world.deliver_with_put("second");
     assert_eq!(durability, Durability::Buffered);
     assert!(matches!(world.take_response(first), Some(Ok(_))));
     assert!(world.take_response(second).is_none());
-    world.wake(0);
+    world.wake_after(0);
     assert!(matches!(world.take_response(second), Some(Ok(_))));
 }
 
@@ -577,7 +577,7 @@ fn cross_shard_ack_all_transaction_waits_for_all_zones_whenever_a_partition_star
         let mut world = SyncCluster::with_shards(1, ack_all_policy(OnZoneLoss::Refuse), 2);
         let leader = world.leader().unwrap();
         let id = world.submit(leader, Request::from(two_shard_transaction()));
-        world.deliver(delivered);
+        world.deliver_some(delivered);
         let response = world.take_response(id);
         if response.is_none() {
             world.isolated[(leader + 1) % 3] = true;

@@ -22,7 +22,7 @@ fn two_node_zone() -> (TransactionCluster, [u16; 2]) {
         world.take_response(added),
         Some(Ok(Response::NodeChanged(_)))
     ));
-    world.add_node();
+    world.add_nodes(1);
     world.run(2 * LONG_MS);
     let led_by = |node| {
         let mut shards = 0..SHARDS;
@@ -43,12 +43,9 @@ fn two_node_zone() -> (TransactionCluster, [u16; 2]) {
 /// empty disk. Then writes the test key of `shard` again, since it was lost with the disk.
 fn lose_disk(world: &mut TransactionCluster, shard: u16) {
     let node = 1;
-    world.crash(node);
-    world.engines[node] = Arc::new(MemoryEngine::new());
-    world.start(node);
+    world.wipe(node);
     world.release_delayed();
     world.run(2 * LONG_MS);
-    world.crashed = None;
     let put = world.put(&shard_key(shard), "old");
     assert!(matches!(
         world.take_response(put),
@@ -59,13 +56,13 @@ fn lose_disk(world: &mut TransactionCluster, shard: u16) {
 #[test]
 fn acknowledged_transaction_stays_committed_on_the_participant_with_an_intact_disk() {
     let (mut world, shards) = two_node_zone();
-    world.delay_if = Some(is_resolve);
+    world.script.delay_if = Some(is_resolve);
     let id = world.transact(&shards, "new");
     assert!(matches!(
         world.take_response(id),
         Some(Ok(Response::Transacted(_)))
     ));
-    world.delayed.clear();
+    world.intercepted.clear();
     lose_disk(&mut world, shards[0]);
     assert_eq!(world.common_value(&shards[1..]), "new");
     world.assert_unlocked(&shards);

@@ -85,8 +85,8 @@ fn leader_low_on_space_transfers_leadership_and_retried_puts_succeed() {
 fn write_in_flight_when_a_disk_fills_is_acknowledged() {
     let mut world = TransactionCluster::new();
     let full = world.leader(0);
-    world.delay_if = Some(|world, _, to, message| {
-        matches!(message, PeerMessage::Raft { .. }) && to == world.leader(0)
+    world.script.delay_if = Some(|nodes, Envelope { to, message, .. }| {
+        matches!(message, PeerMessage::Raft { .. }) && *to == leader_among(nodes, 0)
     });
     let put = world.put(&shard_key(0), "new");
     world.set_condition(full, NodeCondition::DiskLow);
@@ -114,7 +114,7 @@ fn full_node_does_not_lead_while_another_can_and_is_eligible_again_once_space_is
     let last = (0..NODES)
         .find(|node| ![full, stopped].contains(node))
         .unwrap();
-    world.cores[stopped] = None;
+    world.stop(stopped);
     world.run(LONG_MS);
     for shard in 0..SHARDS {
         assert_eq!(world.leader_seen_by(last, shard), Some(last));
@@ -182,12 +182,12 @@ fn follower_with_a_full_disk_stores_nothing_serves_reads_and_catches_up_later() 
     let full = (0..NODES).find(|node| *node != world.leader(0)).unwrap();
     world.set_condition(full, NodeCondition::DiskFull);
     world.run(LONG_MS);
-    let before = world.engines[full].size_bytes().unwrap();
+    let before = world.nodes[full].engine.size_bytes().unwrap();
     for _ in 0..100 {
         assert!(world.try_put(0).is_ok());
     }
     world.run(LONG_MS);
-    assert_eq!(world.engines[full].size_bytes().unwrap(), before);
+    assert_eq!(world.nodes[full].engine.size_bytes().unwrap(), before);
     let local_value = |world: &mut TransactionCluster| {
         let read = world.read(full, 0, ReadLevel::Eventual);
         world.expect_value(read).unwrap()
@@ -205,13 +205,13 @@ fn full_node_with_the_only_complete_log_leads_until_another_node_has_caught_up()
     let mut world = TransactionCluster::new();
     let full = world.leader(0);
     let others: Vec<usize> = (0..NODES).filter(|node| *node != full).collect();
-    world.raft_isolated = Some(others[0]);
+    world.script.raft_isolated = Some(others[0]);
     world.run(LONG_MS);
     assert!(world.try_put(0).is_ok());
     // Stop the only other node that has the last write.
-    world.cores[others[1]] = None;
+    world.stop(others[1]);
     world.set_condition(full, NodeCondition::DiskLow);
-    world.raft_isolated = None;
+    world.script.raft_isolated = None;
     world.run(LONG_MS);
     assert_eq!(world.leader_seen_by(others[0], 0), Some(others[0]));
     assert_eq!(world.common_value(&[0]), "new");

@@ -1,20 +1,19 @@
 //! Tests for cross-shard transactions, views (keyspace-wide read snapshots) and full disks in a
 //! zone of three nodes, and the harness that these tests share.
 //!
-//! The cores use in-memory engines and simulated time. A test can delay selected messages, and can
-//! crash a node in the very step in which it reaches a given protocol stage.
+//! A test can delay selected messages, and can crash a node
+//! in the very step in which it reaches a given protocol stage.
 
 mod anchor_disk_loss;
 mod disk_full;
 mod outcomes;
 mod views;
 
-use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use meridian_causal::{Content, OpId, SiblingSet};
-use meridian_core::api::inputs_outputs::{CrashPoint, Observation, OperatorNotice};
+use meridian_core::api::inputs_outputs::CrashPoint;
 use meridian_core::api::internal_requests::InternalRequest;
 use meridian_core::api::peer_message::PeerMessage;
 use meridian_core::api::request::{
@@ -25,43 +24,25 @@ use meridian_core::api::transaction::{
 };
 use meridian_core::api::write::WriteIntent;
 use meridian_core::catalog::{Policy, shard_of};
-use meridian_core::config::CoreConfig;
 use meridian_core::ids::{KeyspaceId, NodeId, RequestId, ShardId};
-use meridian_core::{Core, Error, Input, Now, Outputs};
+use meridian_core::scripted::{Envelope, ScriptedNode};
+use meridian_core::{Error, Input};
 use meridian_storage::{Engine, MemoryEngine};
 
 use crate::cores;
+use crate::cores::{Cluster, RequestResult, TICK_MS, TestScript, wraps_cluster};
 
 const NODES: usize = 3;
 const SHARDS: u16 = 4;
-const TICK_MS: u64 = 50;
 /// A period that is longer than all timeouts, elections and outcome queries of a transaction
 /// together.
 const LONG_MS: u64 = 10_000;
 
-type RequestResult = Result<Response, Error>;
-/// A predicate that selects the messages to delay. Its arguments are the cluster, the sender, the
-/// receiver and the message.
-type MessageFilter = fn(&TransactionCluster, usize, usize, &PeerMessage) -> bool;
-
 struct TransactionCluster {
-    /// The number of nodes that bootstrap the cluster. Any further nodes join it.
-    initial_members: usize,
-    engines: Vec<Arc<MemoryEngine>>,
-    cores: Vec<Option<Core>>,
-    ms: u64,
-    starts: u8,
-    requests: u64,
-    messages: VecDeque<(usize, usize, PeerMessage)>,
-    delayed: Vec<(usize, usize, PeerMessage)>,
-    delay_if: Option<MessageFilter>,
-    /// A node whose Raft messages to and from other nodes are dropped.
-    raft_isolated: Option<usize>,
-    responses: BTreeMap<u64, RequestResult>,
-    /// The next node that reaches this stage of the transaction protocol crashes.
-    crash_at: Option<CrashPoint>,
-    crashed: Option<usize>,
+    cluster: Cluster,
 }
+
+wraps_cluster!(TransactionCluster);
 
 fn to_bytes(text: &str) -> Bytes {
     Bytes::copy_from_slice(text.as_bytes())
@@ -96,6 +77,13 @@ fn live_value(set: &SiblingSet) -> Option<String> {
     values.into_iter().next()
 }
 
+/// Returns the leader of `shard` according to the first node that knows one.
+fn leader_among(nodes: &[ScriptedNode], shard: u16) -> usize {
+    let mut running = nodes.iter().filter_map(|node| node.core.as_ref());
+    let leader = running.find_map(|core| core.shard_leader(KeyspaceId::DEFAULT, ShardId(shard)));
+    cores::index(leader.unwrap())
+}
+
 fn internal_request(message: &PeerMessage) -> Option<&InternalRequest> {
     let PeerMessage::Forward { request, .. } = message else {
         return None;
@@ -107,14 +95,14 @@ fn internal_request(message: &PeerMessage) -> Option<&InternalRequest> {
     }
 }
 
-fn is_resolve(_: &TransactionCluster, _: usize, _: usize, message: &PeerMessage) -> bool {
+fn is_resolve(_: &[ScriptedNode], Envelope { message, .. }: &Envelope) -> bool {
     matches!(
         internal_request(message),
         Some(InternalRequest::Resolve { .. } | InternalRequest::QueryOutcome { .. })
     )
 }
 
-fn is_pin(_: &TransactionCluster, _: usize, _: usize, message: &PeerMessage) -> bool {
+fn is_pin(_: &[ScriptedNode], Envelope { message, .. }: &Envelope) -> bool {
     matches!(
         internal_request(message),
         Some(InternalRequest::ViewPin { .. })
@@ -122,12 +110,10 @@ fn is_pin(_: &TransactionCluster, _: usize, _: usize, message: &PeerMessage) -> 
 }
 
 fn is_pin_or_raft_to_second_leader(
-    world: &TransactionCluster,
-    _: usize,
-    to: usize,
-    message: &PeerMessage,
+    nodes: &[ScriptedNode],
+    Envelope { to, message, .. }: &Envelope,
 ) -> bool {
-    let is_raft = matches!(message, PeerMessage::Raft { .. }) && to == world.leader(1);
+    let is_raft = matches!(message, PeerMessage::Raft { .. }) && *to == leader_among(nodes, 1);
     is_raft
         || matches!(
             internal_request(message),
@@ -135,7 +121,7 @@ fn is_pin_or_raft_to_second_leader(
         )
 }
 
-fn is_forward_response(_: &TransactionCluster, _: usize, _: usize, message: &PeerMessage) -> bool {
+fn is_forward_response(_: &[ScriptedNode], Envelope { message, .. }: &Envelope) -> bool {
     matches!(message, PeerMessage::ForwardResponse { .. })
 }
 
@@ -162,184 +148,40 @@ impl TransactionCluster {
     }
 
     fn bootstrap(initial_members: usize, seed: u8) -> Self {
-        let mut world = Self {
-            initial_members,
-            engines: Vec::new(),
-            cores: Vec::new(),
-            ms: 1_000,
-            starts: seed * 10,
-            requests: 0,
-            messages: VecDeque::new(),
-            delayed: Vec::new(),
-            delay_if: None,
-            raft_isolated: None,
-            responses: BTreeMap::new(),
-            crash_at: None,
-            crashed: None,
-        };
-        (0..initial_members).for_each(|_| world.add_node());
-        world.run(LONG_MS);
-        world
+        let script = TestScript::new(1, initial_members, SHARDS, Policy::default());
+        let mut cluster = script.into_cluster(3_000);
+        cluster.starts = seed * 10;
+        cluster.add_nodes(initial_members);
+        cluster.run(LONG_MS);
+        Self { cluster }
     }
 
     /// Returns a cluster in which the last node leads no shard.
     fn with_follower_only_node(seed: u8) -> Self {
         let mut world = Self::from_seed(seed);
-        world.raft_isolated = Some(NODES - 1);
+        world.script.raft_isolated = Some(NODES - 1);
         world.run(LONG_MS);
-        world.raft_isolated = None;
+        world.script.raft_isolated = None;
         world.run(LONG_MS);
         world
     }
 
-    const fn now(&self) -> Now {
-        cores::now(self.ms)
-    }
-
-    /// Adds a node with an empty disk and starts it.
-    fn add_node(&mut self) {
-        self.engines.push(Arc::new(MemoryEngine::new()));
-        self.cores.push(None);
-        self.start(self.cores.len() - 1);
-    }
-
-    fn start(&mut self, node: usize) {
-        self.starts += 1;
-        let config = CoreConfig {
-            observe: true,
-            is_joining: node >= self.initial_members,
-            ..cores::config(
-                node,
-                self.starts,
-                1,
-                self.initial_members.max(node + 1),
-                SHARDS,
-                &Policy::default(),
-            )
-        };
-        let engine: Arc<dyn Engine> = self.engines[node].clone();
-        self.cores[node] = Some(Core::open(config, engine, self.now()).unwrap());
-    }
-
-    fn input(&mut self, node: usize, input: Input) {
-        let now = self.now();
-        let mut out = Outputs::default();
-        let Some(core) = &mut self.cores[node] else {
-            return;
-        };
-        core.step(now, input, &mut out);
-        while !reaches_stage(self.crash_at, &out)
-            && let Some(turn) = core.turn(now, &mut out)
-        {
-            if reaches_stage(self.crash_at, &out) {
-                break;
-            }
-            let engine = &self.engines[node];
-            engine.write(&turn.batch, turn.durability).unwrap();
-            core.on_batch_written(now, &mut out);
-        }
-        if reaches_stage(self.crash_at, &out) {
-            self.crash(node);
-        } else {
-            self.route_outputs(node, out);
-        }
-    }
-
-    /// Crashes a node. Its unsent outputs and unsynced writes are lost.
-    fn crash(&mut self, node: usize) {
-        self.crash_at = None;
-        self.crashed = Some(node);
-        self.cores[node] = None;
-        self.engines[node] = Arc::new(self.engines[node].durable_copy());
-        self.messages.retain(|(_, to, _)| *to != node);
-    }
-
-    fn route_outputs(&mut self, node: usize, out: Outputs) {
-        for (to, message) in out.messages {
-            let to = cores::index(to);
-            let is_raft = matches!(message, PeerMessage::Raft { .. });
-            let is_dropped =
-                is_raft && to != node && [Some(node), Some(to)].contains(&self.raft_isolated);
-            if is_dropped {
-                continue;
-            }
-            if self
-                .delay_if
-                .is_some_and(|filter| filter(self, node, to, &message))
-            {
-                self.delayed.push((node, to, message));
-            } else {
-                self.messages.push_back((node, to, message));
-            }
-        }
-        for notice in &out.notices {
-            assert!(
-                !matches!(notice, OperatorNotice::Damaged { .. }),
-                "{notice:?}"
-            );
-        }
-        for (id, response) in out.replies {
-            assert!(
-                self.responses.insert(id.0, response).is_none(),
-                "answered once"
-            );
-        }
-        for read in out.reads {
-            let response = read.serve(&*self.engines[node], SHARDS);
-            self.responses
-                .insert(read.id.0, response.map(Response::Read));
-        }
-    }
-
-    fn deliver_all(&mut self) {
-        while let Some((from, to, message)) = self.messages.pop_front() {
-            let from = cores::node_id(from);
-            self.input(to, Input::Peer { from, message });
-        }
-    }
-
     /// Stops delaying messages, and delivers those that were delayed.
     fn release_delayed(&mut self) {
-        self.delay_if = None;
-        self.messages.extend(self.delayed.drain(..));
+        self.script.delay_if = None;
+        let delayed = std::mem::take(&mut self.intercepted);
+        self.messages.extend(delayed);
         self.deliver_all();
-    }
-
-    fn run(&mut self, ms: u64) {
-        for _ in 0..ms / TICK_MS {
-            self.ms += TICK_MS;
-            (0..self.cores.len()).for_each(|node| self.input(node, Input::Tick));
-            self.deliver_all();
-        }
     }
 
     /// Returns the leader of `shard` according to `node`.
     fn leader_seen_by(&self, node: usize, shard: u16) -> Option<usize> {
-        let core = self.cores[node].as_ref()?;
-        let leader = core.shard_leader(KeyspaceId::DEFAULT, ShardId(shard))?;
-        Some(cores::index(leader))
+        self.cluster
+            .leader(node, KeyspaceId::DEFAULT, ShardId(shard))
     }
 
     fn leader(&self, shard: u16) -> usize {
-        (0..self.cores.len())
-            .find_map(|node| self.leader_seen_by(node, shard))
-            .unwrap()
-    }
-
-    fn send(&mut self, node: usize, request: Request) -> u64 {
-        self.requests += 1;
-        let input = Input::Request {
-            id: RequestId(self.requests),
-            deadline_ns: self.now().after_ms(3_000),
-            request: request.into(),
-        };
-        self.input(node, input);
-        self.deliver_all();
-        self.requests
-    }
-
-    fn take_response(&mut self, id: u64) -> Option<RequestResult> {
-        self.responses.remove(&id)
+        leader_among(&self.nodes, shard)
     }
 
     fn op_id(&self) -> OpId {
@@ -349,7 +191,7 @@ impl TransactionCluster {
         }
     }
 
-    fn put(&mut self, key: &str, value: &str) -> u64 {
+    fn put(&mut self, key: &str, value: &str) -> RequestId {
         let node = self.leader(shard_of(key.as_bytes(), SHARDS).0);
         let write = Write {
             keyspace: KeyspaceId::DEFAULT,
@@ -364,7 +206,7 @@ impl TransactionCluster {
 
     /// Sends a transaction that writes `value` to one key in each of `shards`. The first shard
     /// coordinates it.
-    fn transact(&mut self, shards: &[u16], value: &str) -> u64 {
+    fn transact(&mut self, shards: &[u16], value: &str) -> RequestId {
         let node = self.leader(shards[0]);
         let transaction = Transaction {
             keyspace: KeyspaceId::DEFAULT,
@@ -381,7 +223,7 @@ impl TransactionCluster {
         self.send(node, Request::from(transaction))
     }
 
-    fn read(&mut self, node: usize, shard: u16, level: ReadLevel) -> u64 {
+    fn read(&mut self, node: usize, shard: u16, level: ReadLevel) -> RequestId {
         let read = Read {
             keyspace: KeyspaceId::DEFAULT,
             level,
@@ -393,20 +235,20 @@ impl TransactionCluster {
         self.send(node, Request::from(read))
     }
 
-    fn read_view(&mut self, view: &ViewHandle, shard: u16) -> u64 {
+    fn read_view(&mut self, view: &ViewHandle, shard: u16) -> RequestId {
         let node = view.pins[usize::from(shard)];
         let index = usize::try_from(node.0).unwrap() - 1;
         self.read(index, shard, ReadLevel::View { id: view.id, node })
     }
 
-    fn expect_value(&mut self, id: u64) -> Option<String> {
+    fn expect_value(&mut self, id: RequestId) -> Option<String> {
         match self.take_response(id) {
             Some(Ok(Response::Read(ReadResult::Key(set)))) => live_value(&set),
             other => panic!("not read: {other:?}"),
         }
     }
 
-    fn open_view(&mut self, node: usize) -> u64 {
+    fn open_view(&mut self, node: usize) -> RequestId {
         self.send(
             node,
             Request::Local(LocalRequest::ViewOpen {
@@ -415,7 +257,7 @@ impl TransactionCluster {
         )
     }
 
-    fn expect_view(&mut self, id: u64) -> ViewHandle {
+    fn expect_view(&mut self, id: RequestId) -> ViewHandle {
         match self.take_response(id) {
             Some(Ok(Response::ViewOpened(view))) => view,
             other => panic!("not open: {other:?}"),
@@ -424,7 +266,7 @@ impl TransactionCluster {
 
     /// Returns the value of each shard's test key in the read snapshot `view`.
     fn view_values(&mut self, view: &ViewHandle, shards: &[u16]) -> Vec<String> {
-        let reads: Vec<u64> = shards
+        let reads: Vec<RequestId> = shards
             .iter()
             .map(|shard| self.read_view(view, *shard))
             .collect();
@@ -462,13 +304,4 @@ impl TransactionCluster {
         self.run(1_000);
         assert_eq!(self.common_value(shards), "after");
     }
-}
-
-fn reaches_stage(crash_at: Option<CrashPoint>, out: &Outputs) -> bool {
-    out.observations.iter().any(|observation| {
-        let Observation::CrashPointReached { stage, .. } = observation else {
-            return false;
-        };
-        Some(*stage) == crash_at
-    })
 }

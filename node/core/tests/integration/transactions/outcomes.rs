@@ -66,7 +66,7 @@ fn transaction_without_failures_takes_effect_in_every_shard() {
 #[test]
 fn read_of_a_prepared_key_waits_and_returns_the_committed_value() {
     let mut world = TransactionCluster::new();
-    world.delay_if = Some(is_resolve);
+    world.script.delay_if = Some(is_resolve);
     let transaction = world.transact(&[0, 1], "new");
     assert!(matches!(
         world.take_response(transaction),
@@ -88,7 +88,7 @@ fn read_of_a_prepared_key_waits_and_returns_the_committed_value() {
 #[test]
 fn read_of_a_prepared_key_returns_the_old_value_if_the_transaction_aborts() {
     let mut world = TransactionCluster::new();
-    world.delay_if = Some(is_forward_response);
+    world.script.delay_if = Some(is_forward_response);
     let transaction = world.transact(&[0, 1], "new");
     assert!(world.take_response(transaction).is_none());
     let participant = world.leader(1);
@@ -109,7 +109,7 @@ fn read_of_a_prepared_key_returns_the_old_value_if_the_transaction_aborts() {
 #[test]
 fn plain_write_of_a_prepared_key_waits_and_is_applied_after_the_transaction() {
     let mut world = TransactionCluster::new();
-    world.delay_if = Some(is_resolve);
+    world.script.delay_if = Some(is_resolve);
     world.transact(&[0, 1], "new");
     let write = world.put(&shard_key(1), "plain");
     assert!(world.take_response(write).is_none(), "it waits");

@@ -8,7 +8,7 @@ use super::*;
 fn view_over_two_leaders_is_consistent_whichever_shard_anchors_a_concurrent_transaction() {
     for shards in [[0, 1], [1, 0]] {
         let mut world = TransactionCluster::new();
-        world.delay_if = Some(is_pin);
+        world.script.delay_if = Some(is_pin);
         let coordinator = world.leader(0);
         let opening = world.open_view(coordinator);
         let transaction = world.transact(&shards, "new");
@@ -42,7 +42,7 @@ fn view_over_two_leaders_is_consistent_whichever_shard_anchors_a_concurrent_tran
 #[test]
 fn view_includes_a_transaction_that_is_committed_but_not_yet_resolved() {
     let mut world = TransactionCluster::new();
-    world.delay_if = Some(is_resolve);
+    world.script.delay_if = Some(is_resolve);
     let transaction = world.transact(&[0, 1], "new");
     assert!(matches!(
         world.take_response(transaction),
@@ -61,7 +61,7 @@ fn view_includes_a_transaction_that_is_committed_but_not_yet_resolved() {
 fn stale_leader_cannot_open_a_view() {
     let mut world = TransactionCluster::new();
     let old = world.leader(1);
-    world.raft_isolated = Some(old);
+    world.script.raft_isolated = Some(old);
     let other = (old + 1) % NODES;
     while world
         .leader_seen_by(other, 1)
@@ -78,7 +78,7 @@ fn stale_leader_cannot_open_a_view() {
     world.run(LONG_MS);
     let rejected = world.take_response(opening);
     assert!(matches!(rejected, Some(Err(_))), "{rejected:?}");
-    world.raft_isolated = None;
+    world.script.raft_isolated = None;
     world.run(LONG_MS);
     let opening = world.open_view(old);
     world.expect_view(opening);
@@ -103,7 +103,7 @@ fn view_barrier_is_released_quickly_after_the_coordinator_crashes() {
 #[test]
 fn concurrent_views_agree_on_the_order_of_two_writes() {
     let mut world = TransactionCluster::new();
-    world.delay_if = Some(is_pin);
+    world.script.delay_if = Some(is_pin);
     let coordinators = [world.leader(0), world.leader(1)];
     let openings = coordinators.map(|node| world.open_view(node));
     let writes = [0, 1].map(|shard| world.put(&shard_key(shard), "new"));
@@ -126,10 +126,10 @@ fn concurrent_views_agree_on_the_order_of_two_writes() {
 fn view_that_includes_a_write_withheld_for_another_view_opens_after_that_view() {
     let mut world = TransactionCluster::new();
     let coordinators = [world.leader(0), world.leader(1)];
-    world.delay_if = Some(is_pin);
+    world.script.delay_if = Some(is_pin);
     let first = world.open_view(coordinators[0]);
     let write = world.put(&shard_key(0), "new");
-    world.delay_if = None;
+    world.script.delay_if = None;
     // A view that is opened now includes the write that the first view excludes.
     let second = world.open_view(coordinators[1]);
     assert!(world.take_response(write).is_none(), "held back");
@@ -147,29 +147,29 @@ fn view_that_includes_a_write_withheld_for_another_view_opens_after_that_view() 
 #[test]
 fn read_that_waited_for_a_lock_does_not_expose_a_write_withheld_for_a_view() {
     let mut world = TransactionCluster::new();
-    world.delay_if = Some(is_resolve);
+    world.script.delay_if = Some(is_resolve);
     world.transact(&[0, 1], "new");
     let participant = world.leader(1);
     let read = world.read(participant, 1, ReadLevel::Linearizable);
     assert!(world.take_response(read).is_none(), "it waits");
     // Pin a view on this node but not yet on the others. Then make one turn apply both the
     // transaction's resolution and a later write.
-    let resolutions = std::mem::take(&mut world.delayed);
-    world.delay_if = Some(is_pin_or_raft_to_second_leader);
+    let resolutions = std::mem::take(&mut world.intercepted);
+    world.script.delay_if = Some(is_pin_or_raft_to_second_leader);
     let opening = world.open_view(participant);
     world.messages.extend(resolutions);
     world.deliver_all();
     let write = world.put(&shard_key(1), "later");
-    world.delay_if = Some(is_pin);
-    let delayed = std::mem::take(&mut world.delayed);
+    world.script.delay_if = Some(is_pin);
+    let delayed = std::mem::take(&mut world.intercepted);
     let (pins, raft): (Vec<_>, Vec<_>) = delayed
         .into_iter()
-        .partition(|(_, _, message)| internal_request(message).is_some());
+        .partition(|Envelope { message, .. }| internal_request(message).is_some());
     world.messages.extend(raft.into_iter().rev());
     world.deliver_all();
     assert!(world.take_response(write).is_none(), "held back");
     assert_eq!(world.expect_value(read).unwrap(), "new");
-    world.delayed = pins;
+    world.intercepted = pins;
     world.release_delayed();
     let view = world.expect_view(opening);
     assert_eq!(world.view_values(&view, &[1]), ["new"]);
@@ -212,21 +212,21 @@ fn pin_that_times_out_and_is_taken_again_does_not_produce_an_inconsistent_view()
     for shard in 0..SHARDS {
         world.put(&shard_key(shard), "old");
     }
-    world.delay_if = Some(is_pin);
+    world.script.delay_if = Some(is_pin);
     let opening = world.open_view(coordinator);
-    let (early, late): (Vec<_>, Vec<_>) = std::mem::take(&mut world.delayed)
+    let (early, late): (Vec<_>, Vec<_>) = std::mem::take(&mut world.intercepted)
         .into_iter()
-        .partition(|(_, _, message)| pinned_shard(message) == Some(first));
+        .partition(|Envelope { message, .. }| pinned_shard(message) == Some(first));
     assert!(
         late.iter()
-            .any(|(_, _, message)| pinned_shard(message) == Some(second))
+            .any(|Envelope { message, .. }| pinned_shard(message) == Some(second))
     );
     world.messages.extend(early);
     world.deliver_all();
     world.run(3 * TICK_MS);
     // The pin of `first` has timed out by now. Commit a transaction, then deliver the remaining pin
     // requests.
-    world.delay_if = Some(is_resolve);
+    world.script.delay_if = Some(is_resolve);
     let transaction = world.transact(&[first, other], "new");
     assert!(matches!(
         world.take_response(transaction),
