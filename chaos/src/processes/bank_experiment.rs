@@ -18,12 +18,11 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use rand::SeedableRng;
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
 
 use super::cluster::{Cluster, ClusterConfig};
-use super::node_process::log_tail;
-use super::shutdown_signals::ShutdownSignals;
+use super::harness::{ClientThreads, report_error, run_in_temp_dir};
 use super::topology::ClusterShape;
 use crate::histories::check::HistoryCheckResult;
 use crate::histories::check_output::print_result;
@@ -92,44 +91,22 @@ impl BankArgs {
 /// the experiment could not be run.
 pub fn main(args: &BankArgs) -> ExitCode {
     println!("seed {}", args.seed);
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .enable_all()
-        .build();
-    let outcome = runtime
-        .map_err(|error| error.to_string())
-        .and_then(|runtime| runtime.block_on(run_experiment(args)));
-    match outcome {
-        Ok(result) => {
-            let code = print_result(&result);
-            println!("{}", args.command_line());
-            code
-        }
-        Err(message) => {
-            println!("error: {message}");
-            ExitCode::from(2)
-        }
-    }
-}
+    let result = match run_in_temp_dir("bank", ClientThreads::PerCpu, async |dir| {
+        run_in_dir(args, dir).await
+    }) {
+        Ok(result) => result,
+        Err(message) => return report_error(&message),
+    };
 
-async fn run_experiment(args: &BankArgs) -> Result<HistoryCheckResult, String> {
-    let dir = tempfile::Builder::new().prefix("kv-chaos-bank-").tempdir();
-    let dir = dir.map_err(|error| error.to_string())?;
-    // Handle signals, so that an interrupted experiment leaves no process behind.
-    let mut signals = ShutdownSignals::new().map_err(|error| error.to_string())?;
-    tokio::select! {
-        outcome = run_in_dir(args, dir.path()) => outcome,
-        () = signals.recv() => Err("interrupted".to_owned()),
-    }
+    let code = print_result(&result);
+    println!("{}", args.command_line());
+    code
 }
 
 async fn run_in_dir(args: &BankArgs, dir: &Path) -> Result<HistoryCheckResult, String> {
-    let mut cluster = start_cluster(args, dir).await?;
-    let zone = cluster
-        .topology
-        .zones()
-        .into_iter()
-        .next()
-        .ok_or("the cluster has no zones")?;
+    let config = ClusterConfig::new(args.cluster, args.node_bin.clone(), dir, args.core_threads);
+    let mut cluster = Cluster::launch(&config).await?;
+    let zone = cluster.first_zone();
     let client = cluster.client(&zone, CALL_TIME_MAX).await;
     let settings = WorkloadSettings {
         clients: args.clients.max(1),
@@ -153,18 +130,6 @@ async fn run_in_dir(args: &BankArgs, dir: &Path) -> Result<HistoryCheckResult, S
     Ok(check_run(run, &session, fault_result))
 }
 
-async fn start_cluster(args: &BankArgs, dir: &Path) -> Result<Cluster, String> {
-    let mut cluster = Cluster::create(&ClusterConfig {
-        shape: args.cluster,
-        program: args.node_bin.clone(),
-        dir: dir.to_owned(),
-        core_threads: args.core_threads,
-        first_subnet: std::process::id().to_le_bytes()[0],
-    })?;
-    cluster.start_all().await?;
-    Ok(cluster)
-}
-
 /// Kills and restarts random nodes until the experiment's time is over. Returns `Err`, which counts
 /// as a violated guarantee, if a node exited unexpectedly or failed to restart.
 async fn kill_and_restart(
@@ -174,23 +139,16 @@ async fn kill_and_restart(
 ) -> Result<(), String> {
     let deadline = Instant::now() + args.duration();
     let interval = Duration::from_secs(args.kill_every.max(1));
-    let nodes = cluster.topology.nodes();
     let mut rng = SmallRng::seed_from_u64(args.seed);
+
     for number in 1.. {
         if Instant::now() + interval >= deadline || session.is_stopped() {
             break;
         }
         tokio::time::sleep(interval).await;
-        if let Some(name) = cluster.exited_nodes().first() {
-            let lines = log_tail(&cluster.log_path(name));
-            return Err(format!("node {name} exited unexpectedly\n{lines}"));
-        }
-        let Some(node) = nodes.get(rng.random_range(0..nodes.len())) else {
-            break;
-        };
-        cluster.kill(&node.name)?;
-        tokio::time::sleep(Duration::from_millis(rng.random_range(DOWN_MS))).await;
-        cluster.start(node).await?;
+        let node = cluster
+            .kill_and_restart(&mut rng, DOWN_MS, |_, _| Ok(()))
+            .await?;
         println!("kill {number}: {}; {}", node.name, session.counts.summary());
     }
     tokio::time::sleep(deadline.saturating_duration_since(Instant::now())).await;

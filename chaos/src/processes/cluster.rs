@@ -4,12 +4,15 @@
 //! and knows nothing about the data. `three_zone_cluster` adds network faults.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use meridian_client::{Client, ClientBuilder, ReadOptions};
+use rand::Rng;
+use rand::rngs::SmallRng;
 
-use super::node_process::{LaunchConfig, NodeProcess};
+use super::node_process::{LaunchConfig, NodeProcess, log_tail};
 use super::tls::TlsSetup;
 use super::topology::{ClusterShape, Topology, TopologyNode};
 
@@ -35,6 +38,25 @@ pub struct ClusterConfig {
     /// The `N` of the first loopback subnet, 127.78.`N`.0/24, that is tried in the search for free
     /// addresses.
     pub first_subnet: u8,
+}
+
+impl ClusterConfig {
+    /// Returns a configuration whose first subnet depends on the process id, so that concurrent runs
+    /// rarely try the same one.
+    pub fn new(
+        shape: ClusterShape,
+        program: Option<PathBuf>,
+        dir: &Path,
+        core_threads: u32,
+    ) -> Self {
+        Self {
+            shape,
+            program,
+            dir: dir.to_owned(),
+            core_threads,
+            first_subnet: std::process::id().to_le_bytes()[0],
+        }
+    }
 }
 
 /// A cluster of node processes. Dropping it kills the processes.
@@ -76,6 +98,18 @@ impl Cluster {
                 .map_err(|error| error.to_string())?;
         }
         Ok(cluster)
+    }
+
+    /// Creates the cluster, and starts it like [`Self::start_all`].
+    pub async fn launch(config: &ClusterConfig) -> Result<Self, String> {
+        let mut cluster = Self::create(config)?;
+        cluster.start_all().await?;
+        Ok(cluster)
+    }
+
+    /// Returns the name of the first zone.
+    pub fn first_zone(&self) -> String {
+        self.topology.zones().into_iter().next().unwrap_or_default()
     }
 
     /// Makes the nodes start with network fault injection enabled.
@@ -206,6 +240,35 @@ impl Cluster {
             .iter_mut()
             .filter_map(|(name, process)| (!process.is_running()).then(|| name.clone()));
         exited.collect()
+    }
+
+    /// Fails with the end of a node's log if that node has exited without being killed.
+    pub fn check_running(&mut self) -> Result<(), String> {
+        let Some(name) = self.exited_nodes().into_iter().next() else {
+            return Ok(());
+        };
+        let lines = log_tail(&self.log_path(&name));
+        Err(format!("node {name} exited unexpectedly\n{lines}"))
+    }
+
+    /// Kills a random node, calls `on_killed`, and starts the node again after a random time in
+    /// `down_ms`. Fails if any node has exited by itself, or if this one does not become ready.
+    pub async fn kill_and_restart(
+        &mut self,
+        rng: &mut SmallRng,
+        down_ms: RangeInclusive<u64>,
+        on_killed: impl FnOnce(&TopologyNode, &mut SmallRng) -> Result<(), String>,
+    ) -> Result<TopologyNode, String> {
+        self.check_running()?;
+        let mut nodes = self.topology.nodes();
+        let node = nodes.swap_remove(rng.random_range(0..nodes.len()));
+
+        self.kill(&node.name)?;
+        on_killed(&node, rng)?;
+
+        tokio::time::sleep(Duration::from_millis(rng.random_range(down_ms))).await;
+        self.start(&node).await?;
+        Ok(node)
     }
 
     /// Returns the process ids of the nodes, ordered by node name.

@@ -1,5 +1,5 @@
-//! The harness for experiments that take measurements. It provides a runtime, a temporary directory
-//! and a time limit. On failure it prints one line with the command that reproduces the run.
+//! Runs the experiments that take measurements within a time limit, and prints their reports. On
+//! failure it prints one line with the command that reproduces the run.
 //!
 //! There are two kinds of failure:
 //! * A guarantee is *broken*: data is lost or inconsistent, or a request succeeded that must not
@@ -7,9 +7,6 @@
 //! * A target is *missed*: something took longer than it should.
 //!
 //! Both result in exit code 1. The JSON report lists them separately.
-//!
-//! Invariant: however the experiment ends, its processes and directories are removed before the
-//! exit code is returned.
 #![expect(
     clippy::print_stdout,
     clippy::print_stderr,
@@ -22,11 +19,8 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use super::shutdown_signals::ShutdownSignals;
+use super::harness::{ClientThreads, PRINTED_VIOLATIONS_MAX, run_in_temp_dir};
 use crate::sim::run::build_commit;
-
-/// The maximum number of broken guarantees, and of missed performance targets, that are printed.
-const PRINTED_FAILURES_MAX: usize = 20;
 
 /// The broken guarantees and the missed performance targets that an experiment found.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
@@ -92,15 +86,18 @@ impl ExperimentRunner {
         &self,
         measure: impl AsyncFnOnce(&Path) -> Result<R, String>,
     ) -> ExitCode {
-        // A single thread keeps the clients' CPU cost low and steady, and their counters need no
-        // locks.
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .build();
-        let outcome = match runtime {
-            Ok(runtime) => runtime.block_on(self.run_with_time_limit(measure)),
-            Err(error) => Err(error.to_string()),
-        };
+        let outcome = run_in_temp_dir(self.name, ClientThreads::Current, async |dir| {
+            let timed_out = |_| {
+                format!(
+                    "the experiment timed out after {} s",
+                    self.time_max.as_secs()
+                )
+            };
+            tokio::time::timeout(self.time_max, measure(dir))
+                .await
+                .map_err(timed_out)?
+        });
+
         outcome
             .and_then(|report| self.print_report(&report))
             .unwrap_or_else(|message| {
@@ -108,23 +105,6 @@ impl ExperimentRunner {
                 eprintln!("{}", self.reproduce_line(&format!("error={message:?}")));
                 ExitCode::from(2)
             })
-    }
-
-    async fn run_with_time_limit<R>(
-        &self,
-        measure: impl AsyncFnOnce(&Path) -> Result<R, String>,
-    ) -> Result<R, String> {
-        let prefix = format!("kv-chaos-{}-", self.name);
-        let dir = tempfile::Builder::new().prefix(&prefix).tempdir();
-        let dir = dir.map_err(|error| error.to_string())?;
-        let mut signals = ShutdownSignals::new().map_err(|error| error.to_string())?;
-        tokio::select! {
-            outcome = measure(dir.path()) => outcome,
-            () = signals.recv() => Err("interrupted".to_owned()),
-            () = tokio::time::sleep(self.time_max) => {
-                Err(format!("the experiment timed out after {} s", self.time_max.as_secs()))
-            }
-        }
     }
 
     fn print_report<R: ExperimentReport>(&self, report: &R) -> Result<ExitCode, String> {
@@ -153,7 +133,7 @@ impl ExperimentRunner {
             return Vec::new();
         }
         let labeled = |label: &'static str, messages: &[String]| {
-            let lines = messages.iter().take(PRINTED_FAILURES_MAX);
+            let lines = messages.iter().take(PRINTED_VIOLATIONS_MAX);
             let lines = lines.map(|message| format!("{label} {message}"));
             lines.collect::<Vec<_>>()
         };

@@ -20,12 +20,11 @@ use tokio::task::JoinHandle;
 use super::acked_writes::{WriteAttempt, WriteLedger};
 use super::cluster::{Cluster, ClusterConfig};
 use super::convergence_checks::{check_zone, wait_for_convergence};
+use super::harness::{ClientThreads, Harness, report_error, report_violations};
 use super::kill_experiment_args::KillExperimentArgs;
 use super::lossy_fs::disk::LostChanges;
 use super::lossy_fs::{LossyDisk, unavailable_reason};
-use super::node_process::log_tail;
 use super::recording_writer::RecordingWriter;
-use super::shutdown_signals::ShutdownSignals;
 use super::topology::TopologyNode;
 
 /// The timeout of a writer's operation.
@@ -34,9 +33,6 @@ const WRITE_TIME_MAX: Duration = Duration::from_secs(3);
 const CALL_TIME_MAX: Duration = Duration::from_secs(30);
 /// The maximum time for which a killed node stays down, in milliseconds.
 const DOWN_MS_MAX: u64 = 1500;
-/// The maximum number of violations that are printed.
-const PRINTED_VIOLATIONS_MAX: usize = 20;
-
 /// Runs the experiment. The exit code is 0 if all guarantees held, 1 if one was violated, and 2 if
 /// the experiment could not be run.
 pub fn main(args: &KillExperimentArgs) -> ExitCode {
@@ -48,37 +44,16 @@ pub fn main(args: &KillExperimentArgs) -> ExitCode {
         );
         return ExitCode::from(2);
     }
-    let runtime = match tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(1)
-        .enable_all()
-        .build()
-    {
-        Ok(runtime) => runtime,
-        Err(error) => return report_error(&error.to_string()),
-    };
-    println!("seed {}", args.seed);
-    match runtime.block_on(run_experiment(args)) {
-        Ok(violations) if violations.is_empty() => {
-            println!("no acknowledged write was lost");
-            println!("{}", args.command_line());
-            ExitCode::SUCCESS
-        }
-        Ok(violations) => {
-            println!("VIOLATION: {} checks failed", violations.len());
-            violations
-                .iter()
-                .take(PRINTED_VIOLATIONS_MAX)
-                .for_each(|finding| println!("  {finding}"));
-            println!("{}", args.command_line());
-            ExitCode::FAILURE
-        }
-        Err(message) => report_error(&message),
-    }
-}
 
-fn report_error(message: &str) -> ExitCode {
-    println!("error: {message}");
-    ExitCode::from(2)
+    println!("seed {}", args.seed);
+    let violations = match run_experiment(args) {
+        Ok(violations) => violations,
+        Err(message) => return report_error(&message),
+    };
+
+    let code = report_violations(&violations, "no acknowledged write was lost");
+    println!("{}", args.command_line());
+    code
 }
 
 /// The state of one run of `kv-chaos local`: the cluster and, with `--lossy`, the nodes' disks,
@@ -92,19 +67,12 @@ struct KillExperiment<'a> {
 }
 
 /// Runs the experiment and returns the violations, or `Err` if the experiment could not be run.
-async fn run_experiment(args: &KillExperimentArgs) -> Result<Vec<String>, String> {
-    let dir = tempfile::Builder::new()
-        .prefix("kv-chaos-local-")
-        .tempdir()
-        .map_err(|error| error.to_string())?;
-    // Handle signals, so that an interrupted experiment leaves no process and no mount behind.
-    let mut signals = ShutdownSignals::new().map_err(|error| error.to_string())?;
-    let outcome = tokio::select! {
-        outcome = run_in_dir(args, dir.path()) => outcome,
-        () = signals.recv() => Err("interrupted".to_owned()),
-    };
+fn run_experiment(args: &KillExperimentArgs) -> Result<Vec<String>, String> {
+    let harness = Harness::new("local", ClientThreads::Workers(1))?;
+    let outcome = harness.run(async |dir| run_in_dir(args, dir).await);
+
     if let Some(keep) = &args.keep {
-        keep_logs(dir.path(), keep).map_err(|error| {
+        keep_logs(harness.dir(), keep).map_err(|error| {
             format!("cannot copy the node logs to the --keep directory: {error}")
         })?;
     }
@@ -148,13 +116,12 @@ async fn run_in_dir(args: &KillExperimentArgs, dir: &Path) -> Result<Vec<String>
 
 impl<'a> KillExperiment<'a> {
     async fn start(args: &'a KillExperimentArgs, dir: &Path) -> Result<Self, String> {
-        let cluster = Cluster::create(&ClusterConfig {
-            shape: args.cluster,
-            program: args.node_bin.clone(),
-            dir: dir.to_owned(),
-            core_threads: args.core_threads,
-            first_subnet: std::process::id().to_le_bytes()[0],
-        })?;
+        let cluster = Cluster::create(&ClusterConfig::new(
+            args.cluster,
+            args.node_bin.clone(),
+            dir,
+            args.core_threads,
+        ))?;
         let mut disks = BTreeMap::new();
         if args.lossy {
             for node in cluster.topology.nodes() {
@@ -212,26 +179,27 @@ impl<'a> KillExperiment<'a> {
     /// Kills and restarts random nodes. Returns `Err`, which counts as a violated guarantee, if a
     /// node exited unexpectedly or failed to restart.
     async fn kill_and_restart(&mut self) -> Result<(), String> {
-        let nodes = self.cluster.topology.nodes();
         for number in 1..=self.args.kills {
-            self.sleep_random(self.args.every_ms / 2, self.args.every_ms)
-                .await;
-            let exited = self.cluster.exited_nodes();
-            if let Some(name) = exited.first() {
-                return Err(format!(
-                    "node {name} exited unexpectedly\n{}",
-                    log_tail(&self.cluster.log_path(name))
-                ));
-            }
-            let index = self.rng.random_range(0..nodes.len());
-            let Some(node) = nodes.get(index) else {
-                continue;
-            };
+            self.pause().await;
+
             let killed_at = Instant::now();
-            self.kill(node)?;
-            self.sleep_random(0, DOWN_MS_MAX).await;
-            self.cluster.start(node).await?;
+            let lose_power = |node: &TopologyNode, rng: &mut SmallRng| {
+                let Some(disk) = self.disks.get_mut(&node.name) else {
+                    return Ok(());
+                };
+                let lost = crash_disk(disk, rng).map_err(|error| {
+                    format!("cannot remount the disk of {}: {error}", node.name)
+                })?;
+                self.lost.writes += lost.writes;
+                self.lost.entries += lost.entries;
+                Ok(())
+            };
+            let node = self
+                .cluster
+                .kill_and_restart(&mut self.rng, 0..=DOWN_MS_MAX, lose_power)
+                .await?;
             self.ignore_fsync_if_requested();
+
             println!(
                 "kill {number}: {} in {}, ready again after {} ms",
                 node.name,
@@ -239,38 +207,15 @@ impl<'a> KillExperiment<'a> {
                 killed_at.elapsed().as_millis()
             );
         }
-        self.sleep_random(self.args.every_ms / 2, self.args.every_ms)
-            .await;
+        self.pause().await;
         Ok(())
     }
 
-    async fn sleep_random(&mut self, min_ms: u64, max_ms: u64) {
-        let time = self.rng.random_range(min_ms..=max_ms.max(min_ms));
-        tokio::time::sleep(Duration::from_millis(time)).await;
-    }
-
-    /// Kills a node and, if its disk simulates power loss (`--lossy`), discards changes that it had
-    /// not fsynced. In half of the kills all unsynced changes are lost. Otherwise a random part of
-    /// them survives in each file and directory.
-    fn kill(&mut self, node: &TopologyNode) -> Result<(), String> {
-        self.cluster.kill(&node.name)?;
-        let Some(disk) = self.disks.get_mut(&node.name) else {
-            return Ok(());
-        };
-        let lose_all = self.rng.random_bool(0.5);
-        let rng = &mut self.rng;
-        let lost = disk.crash(|changes| {
-            if lose_all {
-                0
-            } else {
-                rng.random_range(0..=changes)
-            }
-        });
-        let lost =
-            lost.map_err(|error| format!("cannot remount the disk of {}: {error}", node.name))?;
-        self.lost.writes += lost.writes;
-        self.lost.entries += lost.entries;
-        Ok(())
+    async fn pause(&mut self) {
+        let pause_ms = self
+            .rng
+            .random_range(self.args.every_ms / 2..=self.args.every_ms);
+        tokio::time::sleep(Duration::from_millis(pause_ms)).await;
     }
 
     /// Waits until the zones have converged, checks every zone against the writes recorded in
@@ -308,6 +253,19 @@ impl<'a> KillExperiment<'a> {
         }
         Ok(violations)
     }
+}
+
+/// Discards changes that were not fsynced. In half of the crashes all of them are lost. Otherwise a
+/// random part of them survives in each file and directory.
+fn crash_disk(disk: &mut LossyDisk, rng: &mut SmallRng) -> std::io::Result<LostChanges> {
+    let lose_all = rng.random_bool(0.5);
+    disk.crash(|changes| {
+        if lose_all {
+            0
+        } else {
+            rng.random_range(0..=changes)
+        }
+    })
 }
 
 fn keep_logs(from: &Path, to: &Path) -> std::io::Result<()> {

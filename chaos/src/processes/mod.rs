@@ -32,6 +32,7 @@ pub(crate) mod convergence_checks;
 mod cpu_steal;
 mod experiment_runner;
 pub mod failover;
+mod harness;
 mod kill_experiment;
 mod kill_experiment_args;
 pub mod lag;

@@ -80,13 +80,12 @@ impl ThreeZoneCluster {
             zones: 3,
             nodes_per_zone: 1,
         };
-        let cluster = Cluster::create(&ClusterConfig {
+        let cluster = Cluster::create(&ClusterConfig::new(
             shape,
-            program: options.program,
-            dir: options.dir.to_owned(),
-            core_threads: options.core_threads,
-            first_subnet: std::process::id().to_le_bytes()[0],
-        })?;
+            options.program,
+            options.dir,
+            options.core_threads,
+        ))?;
         let mut cluster = configure(cluster.allow_faults())?;
         cluster.start_all().await?;
         let names = cluster.topology.zones();

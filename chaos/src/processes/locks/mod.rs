@@ -22,18 +22,17 @@ use clap::Args;
 use tokio::net::UnixListener;
 
 use super::cluster::{Cluster, ClusterConfig};
-use super::shutdown_signals::ShutdownSignals;
+use super::harness::{ClientThreads, report_error, report_violations, run_in_temp_dir};
 use super::topology::ClusterShape;
-pub use contender::contend;
 use fenced_register::FencedRegister;
+
+pub use contender::contend;
 
 /// The time that each acquisition of the lease adds to the experiment's time limit, in
 /// milliseconds.
 const ACQUISITION_MS_MAX: u64 = 2_000;
 /// The fixed part of the experiment's time limit, to which a time per lease acquisition is added.
 const EXTRA_TIME: Duration = Duration::from_mins(2);
-/// The maximum number of violations that are printed.
-const PRINTED_VIOLATIONS_MAX: usize = 20;
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Lets processes contend for a lease, and judges their tokens.
@@ -125,68 +124,31 @@ fn parse_millis(text: &str) -> Result<u64, String> {
 )]
 pub fn main(args: &LocksArgs) -> ExitCode {
     println!("seed {}", args.seed);
-    let outcome = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(1)
-        .enable_all()
-        .build()
-        .map_err(|error| error.to_string())
-        .and_then(|runtime| runtime.block_on(run_experiment(args)));
-    let verdict = match outcome {
+    let verdict = match run_in_temp_dir("locks", ClientThreads::Workers(1), async |dir| {
+        run_in_dir(args, dir).await
+    }) {
         Ok(verdict) => verdict,
-        Err(message) => {
-            println!("error: {message}");
-            return ExitCode::from(2);
-        }
+        Err(message) => return report_error(&message),
     };
-    println!("{}", verdict.summary());
-    let has_violations = !verdict.findings.is_empty();
-    if has_violations {
-        println!("VIOLATION: {} checks failed", verdict.findings.len());
-        let printed = verdict.findings.iter().take(PRINTED_VIOLATIONS_MAX);
-        printed.for_each(|finding| println!("  {finding}"));
-    } else {
-        println!(
-            "no two lease holders used the same fencing token, and no action with an outdated token was accepted"
-        );
-    }
-    println!("{}", args.command_line());
-    ExitCode::from(u8::from(has_violations))
-}
 
-async fn run_experiment(args: &LocksArgs) -> Result<checker::LockCheckResult, String> {
-    let dir = tempfile::Builder::new()
-        .prefix("kv-chaos-locks-")
-        .tempdir()
-        .map_err(|error| error.to_string())?;
-    let mut signals = ShutdownSignals::new().map_err(|error| error.to_string())?;
-    tokio::select! {
-        verdict = run_in_dir(args, dir.path()) => verdict,
-        () = signals.recv() => Err("interrupted".to_owned()),
-    }
+    println!("{}", verdict.summary());
+    let guarantee = "no two lease holders used the same fencing token, and no action with an outdated token was accepted";
+    let code = report_violations(&verdict.findings, guarantee);
+    println!("{}", args.command_line());
+    code
 }
 
 async fn run_in_dir(
     args: &LocksArgs,
     dir: &std::path::Path,
 ) -> Result<checker::LockCheckResult, String> {
-    let mut cluster = Cluster::create(&ClusterConfig {
-        shape: args.cluster,
-        program: args.node_bin.clone(),
-        dir: dir.to_owned(),
-        core_threads: args.core_threads,
-        first_subnet: 1,
-    })?;
-    cluster.start_all().await?;
+    let config = ClusterConfig::new(args.cluster, args.node_bin.clone(), dir, args.core_threads);
+    let mut cluster = Cluster::launch(&config).await?;
     let socket = dir.join("register");
     let listener = UnixListener::bind(&socket).map_err(|error| error.to_string())?;
     let register = Arc::new(FencedRegister::new(args));
     let server = tokio::spawn(Arc::clone(&register).serve(listener));
-    let zone = cluster
-        .topology
-        .zones()
-        .into_iter()
-        .next()
-        .unwrap_or_default();
+    let zone = cluster.first_zone();
     let nodes = cluster.topology.nodes().into_iter();
     let endpoints: Vec<String> = nodes
         .filter(|node| node.zone == zone)
@@ -197,9 +159,7 @@ async fn run_in_dir(
     server.abort();
     drop(contenders);
     wait_result?;
-    if let Some(exited) = cluster.exited_nodes().first() {
-        return Err(format!("node {exited} exited unexpectedly"));
-    }
+    cluster.check_running()?;
     Ok(checker::check_events(&register.events()))
 }
 

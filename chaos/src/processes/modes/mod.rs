@@ -26,7 +26,7 @@ use std::time::Duration;
 
 use clap::Args;
 
-use super::shutdown_signals::ShutdownSignals;
+use super::harness::{ClientThreads, report_error, run_in_temp_dir};
 use super::three_zone_cluster::{ThreeZoneCluster, ThreeZoneOptions, three_delays};
 use benchmark_phases::ModesBenchmark;
 
@@ -50,13 +50,9 @@ pub struct ModesArgs {
 /// Runs the experiment. The exit code is 0 if all guarantees held, 1 if one was violated, and 2 if
 /// the experiment could not be run.
 pub fn main(args: &ModesArgs) -> ExitCode {
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .enable_all()
-        .build();
-    let outcome = runtime
-        .map_err(|error| error.to_string())
-        .and_then(|runtime| runtime.block_on(run_experiment(args)));
-    match outcome {
+    match run_in_temp_dir("modes", ClientThreads::PerCpu, async |dir| {
+        run_in_dir(args, dir).await
+    }) {
         Ok(violations) if violations.is_empty() => ExitCode::SUCCESS,
         Ok(violations) => {
             for violation in violations {
@@ -64,20 +60,7 @@ pub fn main(args: &ModesArgs) -> ExitCode {
             }
             ExitCode::from(1)
         }
-        Err(message) => {
-            println!("error: {message}");
-            ExitCode::from(2)
-        }
-    }
-}
-
-async fn run_experiment(args: &ModesArgs) -> Result<Vec<String>, String> {
-    let dir = tempfile::Builder::new().prefix("kv-chaos-modes-").tempdir();
-    let dir = dir.map_err(|error| error.to_string())?;
-    let mut signals = ShutdownSignals::new().map_err(|error| error.to_string())?;
-    tokio::select! {
-        outcome = run_in_dir(args, dir.path()) => outcome,
-        () = signals.recv() => Err("interrupted".to_owned()),
+        Err(message) => report_error(&message),
     }
 }
 

@@ -24,7 +24,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use super::cluster::{Cluster, ClusterConfig};
-use super::shutdown_signals::ShutdownSignals;
+use super::harness::{ClientThreads, report_error, report_violations, run_in_temp_dir};
 use super::topology::{ClusterShape, TopologyNode};
 use sequence_checker::SequenceChecker;
 use writers::{FinalKeyState, WriterProgress};
@@ -41,8 +41,6 @@ const LEADER_TIME_MAX: Duration = Duration::from_secs(30);
 /// The maximum time to wait for the next batch of watch events.
 const STALL_TIME_MAX: Duration = Duration::from_mins(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// The maximum number of violations that are printed.
-const PRINTED_VIOLATIONS_MAX: usize = 20;
 const PREFIX: &str = "watched-";
 
 /// Shows a million changes to a watcher through changes of leaders, and checks their exact sequence.
@@ -71,59 +69,21 @@ pub struct WatchArgs {
 /// Runs the watch experiment. The exit code is 0 if the watcher received every change exactly once
 /// and in order, 1 if it did not, and 2 if the experiment could not be run.
 pub fn main(args: &WatchArgs) -> ExitCode {
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(2)
-        .enable_all()
-        .build();
-    let outcome = match runtime {
-        Ok(runtime) => runtime.block_on(run_experiment(args)),
-        Err(error) => Err(error.to_string()),
-    };
-    match outcome {
-        Ok(violations) if violations.is_empty() => {
-            println!("the watch delivered every acknowledged write exactly once and in order");
-            ExitCode::SUCCESS
-        }
-        Ok(violations) => {
-            println!("VIOLATION: {} checks failed", violations.len());
-            let printed = violations.iter().take(PRINTED_VIOLATIONS_MAX);
-            printed.for_each(|finding| println!("  {finding}"));
-            ExitCode::FAILURE
-        }
-        Err(message) => {
-            println!("error: {message}");
-            ExitCode::from(2)
-        }
-    }
-}
-
-async fn run_experiment(args: &WatchArgs) -> Result<Vec<String>, String> {
-    let dir = tempfile::Builder::new()
-        .prefix("kv-chaos-watch-")
-        .tempdir()
-        .map_err(|error| error.to_string())?;
-    let mut signals = ShutdownSignals::new().map_err(|error| error.to_string())?;
-    tokio::select! {
-        outcome = run_in_dir(args, dir.path()) => outcome,
-        () = signals.recv() => Err("interrupted".to_owned()),
+    match run_in_temp_dir("watch", ClientThreads::Workers(2), async |dir| {
+        run_in_dir(args, dir).await
+    }) {
+        Ok(violations) => report_violations(
+            &violations,
+            "the watch delivered every acknowledged write exactly once and in order",
+        ),
+        Err(message) => report_error(&message),
     }
 }
 
 async fn run_in_dir(args: &WatchArgs, dir: &Path) -> Result<Vec<String>, String> {
-    let mut cluster = Cluster::create(&ClusterConfig {
-        shape: SHAPE,
-        program: args.node_bin.clone(),
-        dir: dir.to_owned(),
-        core_threads: args.core_threads,
-        first_subnet: std::process::id().to_le_bytes()[0],
-    })?;
-    cluster.start_all().await?;
-    let zone = cluster
-        .topology
-        .zones()
-        .into_iter()
-        .next()
-        .unwrap_or_default();
+    let config = ClusterConfig::new(SHAPE, args.node_bin.clone(), dir, args.core_threads);
+    let mut cluster = Cluster::launch(&config).await?;
+    let zone = cluster.first_zone();
     let client = cluster.client(&zone, WRITE_TIME_MAX).await;
     let client = client.map_err(|error| error.to_string())?;
     let start = Instant::now();
