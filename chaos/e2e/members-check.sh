@@ -8,41 +8,13 @@
 # CLIENTS: how many (64). SHARDS: of the keyspace (32).
 set -euo pipefail
 
-bin=$1
 clients=${CLIENTS:-64}
 shards=${SHARDS:-32}
-work=$(mktemp -d)
-# Loopback addresses of our own, so that ports are free.
-net=127.$((RANDOM % 200 + 20)).$((RANDOM % 250 + 1))
+check=members
 # Whichever is there answers.
-KV_ENDPOINTS=$(printf "$net.%d:7400," 1 2 3 4 5 6 11 12 13 14 15 16)
-export KV_ENDPOINTS=${KV_ENDPOINTS%,}
-declare -A pids=()
-
-finish() {
-    local code=$?
-    [[ ! -e $work/drive ]] || kill "$(cat "$work/drive")" 2>/dev/null || true
-    kill "${pids[@]}" 2>/dev/null || true
-    wait 2>/dev/null || true
-    if ((code)); then
-        tail -n 5 "$work"/*.log >&2 || true
-        echo "members: FAILED" >&2
-    fi
-    rm -rf "$work"
-    exit "$code"
-}
-trap finish EXIT
-
-kv() { "$bin/kv" --timeout 30s "$@"; }
-
-say() { echo "$(printf '%4d s' $SECONDS)  $*"; }
-
-start() {
-    local node=$1
-    shift
-    "$bin/kv-node" --node "$node" --data "$work/$node" --core-threads 1 "$@" 2>>"$work/$node.log" &
-    pids[$node]=$!
-}
+hosts="1 2 3 4 5 6 11 12 13 14 15 16"
+# shellcheck source=chaos/e2e/own-sites.sh
+source "$(dirname "${BASH_SOURCE[0]}")/own-sites.sh"
 
 join() {
     local node=$1 host=$2
@@ -59,14 +31,13 @@ move() {
     sed -i "s/$net\.$1:/$net.1$1:/" "$file"
     start "$node" "${as[@]}"
     kv node address "$node" --addr "$net.1$1:7400" --peer-addr "$net.1$1:7401" >/dev/null
-    until kv health >/dev/null 2>&1; do sleep 0.2; done
+    eventually kv health
 }
 
 # An empty disk under the same name, as soon as the last one is whole.
 replace() {
     local node=$1 through=$2
-    kill -9 "${pids[$node]}"
-    wait "${pids[$node]}" 2>/dev/null || true
+    burn "${node#n}"
     rm -r "${work:?}/$node"
     start "$node" --join "$net.$through:7401"
     kv node settle --wait 2m >/dev/null
@@ -79,38 +50,11 @@ leave() {
     unset "pids[$1]"
 }
 
-# Round after round until everything has moved: what clients are told must be linearizable.
-load() {
-    local round=0
-    while [[ ! -e $work/done ]]; do
-        round=$((round + 1))
-        "$bin/kv-chaos" drive --keyspace load --workload register --clients "$clients" --keys 64 --seed "$round" \
-            --seconds 10 --history "$work/history" >"$work/outcome" 2>&1 &
-        echo $! >"$work/drive"
-        wait $! || { mv "$work/outcome" "$work/broken"; return 1; }
-        tail -n 1 "$work/outcome" >>"$work/rounds"
-    done
-}
-
-cat >"$work/cluster.toml" <<EOF
-cluster = "members"
-[[zone]]
-name = "a"
-[[node]]
-name = "n1"
-id = 1
-zone = "a"
-addr = "$net.1:7400"
-peer_addr = "$net.1:7401"
-EOF
-
-start n1 --cluster "$work/cluster.toml"
-until kv health >/dev/null 2>&1; do sleep 0.2; done
+found 1 a
 kv keyspace create load --shards "$shards" >/dev/null
 for n in $(seq 1000); do printf 'set-%d\t%d\n' "$n" "$n"; done >"$work/records.tsv"
 kv --keyspace load import "$work/records.tsv" >/dev/null
-load &
-pids[load]=$!
+start_load "$clients" 10
 say "one node"
 
 join n2 "$net.2"
@@ -136,10 +80,7 @@ for n in 5 6; do leave "n$n"; done
 kv node list
 say "one node"
 
-touch "$work/done"
-wait "${pids[load]}" || { cat "$work/broken" >&2; exit 1; }
-unset "pids[load]"
-cat "$work/rounds"
+stop_load
 kv --keyspace load export "$work/all.tsv" >/dev/null
 found=$(grep -c '^set-' "$work/all.tsv")
 [[ $found -eq 1000 ]] || { echo "members: $found of 1000 records are there" >&2; exit 1; }

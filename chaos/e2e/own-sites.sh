@@ -1,19 +1,23 @@
-# Sourced by checks that lose sites: nodes n1 to n5 on loopback, which end with the script. Expects the check's name in $check.
+# Sourced by the checks that start their own nodes: nodes on loopback, which end with the script. Expects the check's name in $check.
+# $hosts: the last bytes of the nodes' addresses (1 to 5). Nodes read $work/node.toml, and keep their data in $disks/NODE/data if $disks is set.
 
 bin=$1
 work=$(mktemp -d)
 net=127.$((RANDOM % 200 + 20)).$((RANDOM % 250 + 1))
-KV_ENDPOINTS=$(printf "$net.%d:7400," 1 2 3 4 5)
+KV_ENDPOINTS=$(printf "$net.%d:7400," ${hosts:-1 2 3 4 5})
 export KV_ENDPOINTS=${KV_ENDPOINTS%,}
 declare -A pids=()
+touch "$work/node.toml"
 
 finish() {
     local code=$?
     [[ ! -e $work/writes ]] || rm "$work/writes"
+    touch "$work/done"
+    [[ ! -e $work/drive ]] || kill "$(cat "$work/drive")" 2>/dev/null || true
     kill "${pids[@]}" 2>/dev/null || true
     wait 2>/dev/null || true
     if ((code)); then
-        tail -n 5 "$work"/*.log >&2 || true
+        tail -n 15 "$work"/*.log >&2 || true
         echo "$check: FAILED" >&2
     fi
     rm -rf "$work"
@@ -25,9 +29,11 @@ kv() { "$bin/kv" --timeout 30s "$@"; }
 say() { echo "$(printf '%4d s' $SECONDS)  $*"; }
 
 start() {
-    local node=$1
+    local node=$1 data=$work/$1
     shift
-    "$bin/kv-node" --node "$node" --data "$work/$node" --core-threads 1 --allow-fault-injection "$@" 2>>"$work/$node.log" &
+    [[ -z ${disks:-} ]] || data=$disks/$node/data
+    "$bin/kv-node" --config "$work/node.toml" --node "$node" --data "$data" --core-threads 1 --allow-fault-injection "$@" \
+        >>"$work/$node.log" 2>&1 &
     pids[$node]=$!
 }
 
@@ -58,13 +64,13 @@ eventually() {
     done
 }
 
-found() { # how many zones, of a node each
+found() { # how many nodes, and the zone of all of them. Without one, each has a zone of its own.
     local i
     {
         echo "cluster = \"$check\""
         for i in $(seq "$1"); do
-            printf '[[zone]]\nname = "z%d"\n' "$i"
-            printf '[[node]]\nname = "n%d"\nid = %d\nzone = "z%d"\naddr = "%s:7400"\npeer_addr = "%s:7401"\n' "$i" "$i" "$i" "$net.$i" "$net.$i"
+            [[ -n ${2:-} && $i -gt 1 ]] || printf '[[zone]]\nname = "%s"\n' "${2:-z$i}"
+            printf '[[node]]\nname = "n%d"\nid = %d\nzone = "%s"\naddr = "%s:7400"\npeer_addr = "%s:7401"\n' "$i" "$i" "${2:-z$i}" "$net.$i" "$net.$i"
         done
     } >"$work/cluster.toml"
     for i in $(seq "$1"); do start "n$i" --cluster "$work/cluster.toml"; done
@@ -102,4 +108,26 @@ has_all_written() { # a zone
     kv --zone "$1" scan --keys-only --limit 1000000 >"$work/held"
     ! grep -v -x -F -f "$work/held" "$work/written" || return 1
     say "$1 has all $(wc -l <"$work/written") writes that were acknowledged meanwhile"
+}
+
+# start_load CLIENTS SECONDS: runs rounds of reads and writes on the keyspace `load`. The history of each round must be linearizable.
+start_load() {
+    local round=0
+    while [[ ! -e $work/done ]]; do
+        round=$((round + 1))
+        "$bin/kv-chaos" drive --keyspace load --workload register --clients "$1" --keys 64 --seed "$round" \
+            --seconds "$2" --history "$work/history" >"$work/load.log" 2>&1 &
+        echo $! >"$work/drive"
+        wait $! || exit 1
+        tail -n 1 "$work/load.log" >>"$work/rounds"
+    done &
+    pids[load]=$!
+}
+
+# Waits for the current round, and prints all rounds. Fails if the clients observed an anomaly.
+stop_load() {
+    touch "$work/done"
+    wait "${pids[load]}" || { cat "$work/load.log" >&2; return 1; }
+    unset "pids[load]"
+    cat "$work/rounds"
 }

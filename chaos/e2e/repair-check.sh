@@ -3,32 +3,12 @@
 # it replaces a dead node, and rebuilds two nodes that are damaged at the same time.
 set -euo pipefail
 
-bin=${1:?usage: repair-check.sh BIN_DIR}
+: "${1:?usage: repair-check.sh BIN_DIR}"
 records=1000
-work=$(mktemp -d)
-# A random loopback network, so that the fixed ports are free.
-net=127.$((RANDOM % 200 + 20)).$((RANDOM % 250 + 1))
-export KV_ENDPOINTS=$net.1:7400,$net.2:7400,$net.3:7400,$net.4:7400
-declare -A pids=()
-
-finish() {
-    local code=$?
-    touch "$work/done"
-    [[ ! -e $work/drive ]] || kill "$(cat "$work/drive")" 2>/dev/null || true
-    kill "${pids[@]}" 2>/dev/null || true
-    wait 2>/dev/null || true
-    if ((code)); then
-        tail -n 15 "$work"/*.log >&2 || true
-        echo "repair: FAILED" >&2
-    fi
-    rm -rf "$work"
-    exit "$code"
-}
-trap finish EXIT
-
-kv() { "$bin/kv" --timeout 30s "$@"; }
-
-report() { printf '%4d s  %s\n' "$SECONDS" "$*"; }
+check=repair
+hosts="1 2 3 4"
+# shellcheck source=chaos/e2e/own-sites.sh
+source "$(dirname "${BASH_SOURCE[0]}")/own-sites.sh"
 
 fail() {
     kv status >&2 || true
@@ -38,41 +18,11 @@ fail() {
 
 # wait_until DESCRIPTION COMMAND...: polls until the command succeeds, for at most two minutes.
 wait_until() {
-    local description=$1 deadline=$((SECONDS + 120))
-    shift
-    until "$@" >/dev/null 2>&1; do
-        ((SECONDS < deadline)) || fail "timed out waiting until $description"
-        sleep 0.2
-    done
-    report "$description"
+    eventually "${@:2}" || fail "timed out waiting until $1"
+    say "$1"
 }
 
 status_shows() { [[ $(kv status) == *"$1"* ]]; }
-
-start() {
-    "$bin/kv-node" --node "$1" --data "$work/$1" --core-threads 1 --cluster "$work/cluster.toml" \
-        --config "$work/node.toml" 2>>"$work/$1.log" &
-    pids[$1]=$!
-}
-
-crash() {
-    kill -9 "${pids[$1]}"
-    wait "${pids[$1]}" 2>/dev/null || true
-    unset "pids[$1]"
-}
-
-# Runs rounds of reads and writes until the file `done` exists. The history of each round must be linearizable.
-load() {
-    local round=0
-    while [[ ! -e $work/done ]]; do
-        round=$((round + 1))
-        "$bin/kv-chaos" drive --keyspace load --workload register --clients 16 --keys 64 --seed "$round" \
-            --seconds 5 --history "$work/history" >"$work/load.log" 2>&1 &
-        echo $! >"$work/drive"
-        wait $! || return 1
-        tail -n 1 "$work/load.log" >>"$work/rounds"
-    done
-}
 
 # flip FILE PERCENT: inverts one byte of a file, at a percentage of its length.
 flip() {
@@ -93,15 +43,9 @@ check_records() {
     diff <(grep '^set-' "$work/found.tsv" | sort) <(sort "$work/records.tsv") >/dev/null || fail "the imported records have changed"
 }
 
-{
-    printf 'cluster = "repair"\n[[zone]]\nname = "a"\n'
-    for n in 1 2 3 4; do
-        printf '[[node]]\nname = "n%d"\nid = %d\nzone = "a"\naddr = "%s:7400"\npeer_addr = "%s:7401"\n' "$n" "$n" "$net.$n" "$net.$n"
-    done
-} >"$work/cluster.toml"
 printf '[scrub]\ninterval_ms = 5000\n' >"$work/node.toml"
-for n in 1 2 3 4; do start "n$n"; done
-wait_until "four nodes are healthy" kv health
+found 4 a
+say "four nodes are healthy"
 kv keyspace create load --shards 8 >/dev/null
 for n in $(seq "$records"); do printf 'set-%d\t%d\n' "$n" "$n"; done >"$work/records.tsv"
 # These values are large enough to be stored in value files.
@@ -111,13 +55,12 @@ kv --keyspace load import "$work/records.tsv" >/dev/null
 ! kv node dead-after 1s 2>/dev/null || fail "a timeout of one second was accepted"
 ! kv node hold n9 --for 1h 2>/dev/null || fail "a hold of an unknown node was accepted"
 ! kv node hold n1 --for 31d 2>/dev/null || fail "a hold of 31 days was accepted"
-load &
-pids[load]=$!
+start_load 16 5
 
 kv node dead-after 5s
 kv node drain n4 --for-restart
 [[ $(kv node list) == *"member, held"* ]] || fail "the restart got no hold"
-crash n4
+burn 4
 wait_until "status reports the hold" status_shows "under maintenance"
 kv node hold n4 --end 2>/dev/null
 wait_until "the dead node is replaced" status_shows "All its replicas have been replaced"
@@ -125,11 +68,11 @@ kv node settle --wait 1m
 [[ $(kv node list --json | grep -c '"missing":0') == 4 ]] || fail "some replicas are missing"
 
 # Every shard has three replicas again, so the zone survives another failure.
-crash n3
+burn 3
 check_records
 wait_until "status reports that no spare node is left" status_shows "Zone a has no spare node"
-start n3
-start n4
+start n3 --cluster "$work/cluster.toml"
+start n4 --cluster "$work/cluster.toml"
 wait_until "both nodes are back in service" status_shows "The cluster is healthy"
 kv node settle --wait 1m
 
@@ -144,9 +87,6 @@ wait_until "the cluster is healthy" status_shows "The cluster is healthy"
 kv node settle --wait 1m >/dev/null
 kv scrub
 
-touch "$work/done"
-wait "${pids[load]}" || fail "the clients observed an anomaly"
-unset "pids[load]"
-cat "$work/rounds"
+stop_load || fail "the clients observed an anomaly"
 check_records
-report "all records are intact"
+say "all records are intact"

@@ -19,14 +19,6 @@ for node in n1 n2 n3 n4; do
 done
 printf '[bounds]\noutbox_bytes_max = 1048576\nwatch_bytes = 0\n' >"$work/node.toml"
 
-start() {
-    local node=$1
-    shift
-    "$bin/kv-node" --config "$work/node.toml" --node "$node" --data "$disks/$node/data" --core-threads 1 --allow-fault-injection "$@" \
-        >>"$work/$node.log" 2>&1 &
-    pids[$node]=$!
-}
-
 free_mib() { df --output=avail -m "$disks/$1" | tail -n 1; }
 has_free_mib() { (($(free_mib "$1") >= $2)); }
 has_less_than_mib() { (($(free_mib "$1") < $2)); }

@@ -1,8 +1,7 @@
 """The page Backups, on a node of its own that may rehearse them."""
 
 import os
-import random
-import subprocess
+import sys
 import tempfile
 from pathlib import Path
 from unittest.mock import patch
@@ -10,19 +9,16 @@ from unittest.mock import patch
 from cluster import kv
 from page import Page
 
+sys.path.append(str(Path(__file__).resolve().parent.parent))
+from conformance.cluster import Cluster, Topology
+
 
 def check_backups(page: Page) -> None:
-    host = f"127.{random.randrange(20, 220)}.{random.randrange(1, 250)}.1"
-    with tempfile.TemporaryDirectory() as work, patch.dict(os.environ, KV_ENDPOINTS=f"{host}:7400", KV_ZONE="z"):
-        member = f'name = "n1", id = 1, zone = "z", addr = "{host}:7400", peer_addr = "{host}:7401"'
-        Path(work, "cluster.toml").write_text(f'cluster = "shop"\nzone = [{{ name = "z" }}]\nnode = [{{ {member} }}]\n')
-        Path(work, "node.toml").write_text('rehearse_command = ["kv", "backup", "rehearse", "backups"]\n')
-        line = "kv-node --config node.toml --cluster cluster.toml --node n1 --data n1".split()
-        with subprocess.Popen(line, cwd=work, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as node:
-            try:
-                rehearse(page, f"{work}/backups")
-            finally:
-                node.kill()
+    with tempfile.TemporaryDirectory() as work:
+        settings = 'rehearse_command = ["kv", "backup", "rehearse", "backups"]\n'
+        cluster = Cluster(Topology("1x1", ("z",), 1), Path(work), ["default"], settings)
+        with patch.dict(os.environ, KV_ENDPOINTS=f"{cluster.nodes[0].host}:7400", KV_ZONE="z"), cluster:
+            rehearse(page, f"{work}/backups")
     page.shows("This node has not responded since", "#headline")
 
 
