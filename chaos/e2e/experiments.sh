@@ -33,6 +33,12 @@ for name in $real; do try "$name" --on local; done
 "$bin/kv-chaos" cache --keys 100 --seconds 4 || failed+=(cache)
 # Redis commands take effect at most once through leader kills and partitions.
 "$bin/kv-chaos" redis --kills 4 --partitions 2 || failed+=(redis)
+# The commands whose full runs take minutes, briefly.
+"$bin/kv-chaos" local --kills 2 --every-ms 1500 --writers 4 || failed+=(local)
+"$bin/kv-chaos" bank --minutes 0.15 --kill-every 3 --clients 8 || failed+=(bank)
+"$bin/kv-chaos" locks --acquisitions 30 --contenders 4 || failed+=(locks)
+"$bin/kv-chaos" watch --changes 3000 --leader-changes 2 --drops 4 --writers 16 || failed+=(watch)
+"$bin/kv-chaos" modes --operations 5 --seconds 1 || failed+=(modes)
 if ((${#failed[@]})); then
     echo "failed: ${failed[*]}"
     exit 1
