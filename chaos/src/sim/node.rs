@@ -625,3 +625,44 @@ impl std::fmt::Debug for SimNode {
             .finish()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use meridian_core::catalog::Mode;
+
+    use super::*;
+    use crate::sim::scenario::{RunOptions, ScenarioToggle};
+
+    /// Returns whether the first of three nodes joins after a disk loss, if `members` remain.
+    fn joins_among(members: [usize; 3]) -> bool {
+        let options = RunOptions {
+            topology: Some(Topology::ONE_BY_THREE),
+            members: ScenarioToggle::Never,
+            ..RunOptions::plain(1, 1, Mode::Async)
+        };
+        let mut node = SimNode::new(0, &Scenario::draw(&options), RngStreams::new(1));
+        let record = NodeRecord {
+            name: String::new(),
+            zone: zone_id(0),
+            addr: String::new(),
+            peer_addr: String::new(),
+            store: None,
+            generation: 0,
+        };
+        let nodes = members
+            .map(|member| (node_id(member), record.clone()))
+            .into();
+
+        node.lose_disk(&Catalog {
+            nodes,
+            ..Catalog::default()
+        });
+        node.is_joiner()
+    }
+
+    #[test]
+    fn wiped_node_joins_through_the_current_members_once_its_first_peers_have_left() {
+        assert!(!joins_among([0, 1, 7]));
+        assert!(joins_among([0, 7, 8]));
+    }
+}

@@ -13,7 +13,7 @@ use crate::api::mirror::MirrorReadInfo;
 use crate::api::node_condition::NodeCondition;
 use crate::api::peer_message::PeerMessage;
 use crate::api::read_levels::{ReadMetadata, ShardSession};
-use crate::api::request::{DriverRequest, Query, ReadLevel, ReadResult, Request, Response};
+use crate::api::request::{DriverRequest, Query, ReadLevel, ReadResult, Response};
 use crate::api::store_validity::StoreValidity;
 use crate::api::transaction::TransactionId;
 use crate::catalog::Catalog;
@@ -460,4 +460,29 @@ pub enum OperatorNotice {
     },
     /// The store can no longer serve reads, so the node must stop.
     StoreFailed,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// One core of a node may read just after a write of another core has failed.
+    #[test]
+    fn disk_failure_is_not_mistaken_for_corruption() {
+        let mut out = Outputs::default();
+
+        out.report_read_error(&Error::Poisoned);
+        out.report_read_error(&Error::Corruption {
+            detail: "checksum".to_owned(),
+        });
+
+        assert!(
+            matches!(
+                out.notices[..],
+                [OperatorNotice::StoreFailed, OperatorNotice::Damaged { .. }]
+            ),
+            "{:?}",
+            out.notices
+        );
+    }
 }

@@ -486,3 +486,56 @@ impl NodeContext {
 pub(super) fn poll_interval_ms(interval_ms: u64) -> u64 {
     (interval_ms / 4).clamp(MIRROR_POLL_MS_MIN, MIRROR_POLL_MS_MAX)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const CUT_MS: u64 = 70;
+
+    /// Offers a cut to `coordinator`, whose one shard has a primary that responds with `primary`.
+    fn number_for_cut(
+        mut coordinator: MirrorCoordinator,
+        primary: Option<ShardMirrorReport>,
+    ) -> u64 {
+        coordinator
+            .replicas
+            .record(ShardId(0), ReplicaRole::Primary, primary);
+        let cut = Cut {
+            view: 7,
+            time_ms: CUT_MS,
+            pins: vec![NodeId(1)],
+        };
+        coordinator.consider_cut(cut, 0, 1);
+        coordinator.ordered_generation().unwrap()
+    }
+
+    #[test]
+    fn coordinator_with_a_new_disk_reuses_no_generation_number() {
+        let empty = || Some(ShardMirrorReport::default());
+        let joined_late = MirrorCoordinator {
+            numbering: GenerationNumbering::JoinedLate,
+            ..MirrorCoordinator::default()
+        };
+
+        assert_eq!(number_for_cut(MirrorCoordinator::default(), empty()), 1);
+        assert_eq!(
+            number_for_cut(joined_late, empty()) / GENERATIONS_PER_MS,
+            CUT_MS
+        );
+    }
+
+    /// The bypassed node may return with another cut under the next number.
+    #[test]
+    fn cut_that_bypasses_an_unreachable_node_gets_a_number_of_its_own() {
+        let mut coordinator = MirrorCoordinator::default();
+        coordinator
+            .relocation
+            .record_report(ShardId(0), ShardMirrorReport::default());
+
+        assert_eq!(
+            number_for_cut(coordinator, None) / GENERATIONS_PER_MS,
+            CUT_MS
+        );
+    }
+}

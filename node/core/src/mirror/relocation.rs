@@ -70,6 +70,11 @@ impl MirrorRelocation {
         self.reports.get(&shard)
     }
 
+    #[cfg(test)]
+    pub(super) fn record_report(&mut self, shard: ShardId, report: ShardMirrorReport) {
+        self.reports.insert(shard, report);
+    }
+
     /// Returns the highest generation (snapshot) number on any node to which the mirror is moving.
     pub(super) fn max_generation(&self) -> u64 {
         let reports = self.reports.values();

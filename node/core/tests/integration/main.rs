@@ -10,6 +10,7 @@
     reason = "a test may panic"
 )]
 
+mod admission;
 mod alter;
 mod alter_handover;
 mod cancel_waiters;
@@ -29,6 +30,7 @@ mod multi_zone_maps;
 mod node_down;
 mod partial_partition;
 mod promotion;
+mod promotion_races;
 mod quarantine;
 mod replication_batching;
 mod restore;

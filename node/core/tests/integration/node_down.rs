@@ -4,14 +4,16 @@
 
 use bytes::Bytes;
 use meridian_causal::ZoneId;
+use meridian_core::api::internal_requests::InternalRequest;
 use meridian_core::api::mirror::MirrorRequest;
 use meridian_core::api::node_condition::NodeCondition;
+use meridian_core::api::peer_message::PeerMessage;
 use meridian_core::api::request::{
     AlterAction, KeyspaceAlter, Query, Read, ReadLevel, ReadResult, Request, Response, ShardRequest,
 };
 use meridian_core::api::watch::{ChangesQuery, ChangesRequest, WatchResult};
 use meridian_core::catalog::{AckRequirement, Mode, Policy, shard_of};
-use meridian_core::ids::{KeyspaceId, RequestId, ShardId};
+use meridian_core::ids::{KeyspaceId, ShardId};
 use meridian_core::reads::watch::ChangePosition;
 use meridian_core::{Error, Input};
 
@@ -249,6 +251,54 @@ fn mirror_is_promoted_while_its_first_node_is_down() {
         Some(ZoneId(2))
     );
     assert_all_read(&mut world, 4, ReadLevel::Linearizable, Some("last"));
+}
+
+/// The node returns without the cut that its zone serves, and is asked to fill the new home zone.
+#[test]
+fn mirror_is_promoted_from_the_node_that_has_its_data() {
+    let mut world = mirrored_cluster(3);
+    write_all(&mut world, 0, "first");
+    world.run(SETTLE_MS);
+    stop(&mut world, 4);
+    write_all(&mut world, 0, "last");
+    world.run(SETTLE_MS);
+
+    world.script.delay_if = Some(|_, envelope| {
+        matches!(&envelope.message, PeerMessage::Forward { request, .. }
+            if matches!(&**request, Request::Internal(inner) if envelope.from == 4 && is_page_fetch(inner)))
+    });
+    world.restart(4);
+    world.run(SETTLE_MS);
+    let alter = KeyspaceAlter {
+        name: "default".to_owned(),
+        request: AlterAction::Promote {
+            zone: ZoneId(2),
+            force: true,
+        },
+        local_zone: ZoneId(2),
+    };
+    world.request_within(3, alter, 3_000).unwrap();
+    world.run(30_000);
+
+    assert!(
+        !world.intercepted.is_empty(),
+        "the node never tried to catch up"
+    );
+    let catalog = world.catalog();
+    assert_eq!(
+        catalog.keyspace_named("default").unwrap().policy.home,
+        Some(ZoneId(2))
+    );
+    assert_all_read(&mut world, 3, ReadLevel::Linearizable, Some("last"));
+}
+
+const fn is_page_fetch(request: &InternalRequest) -> bool {
+    matches!(
+        request,
+        InternalRequest::MirrorFetch(_)
+            | InternalRequest::MirrorReplicaFetch { .. }
+            | InternalRequest::MirrorPartnerFetch(_)
+    )
 }
 
 #[test]

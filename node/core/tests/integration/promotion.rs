@@ -18,14 +18,14 @@ use meridian_core::reads::serve;
 
 use crate::three_zones::{SimulatedZones, ZONES};
 
-const SHARDS: u16 = 2;
+pub(crate) const SHARDS: u16 = 2;
 
 /// The original home zone. `NEW` is the zone that is promoted, and `THIRD` is the remaining zone.
-const OLD: usize = 0;
-const NEW: usize = 1;
-const THIRD: usize = 2;
+pub(crate) const OLD: usize = 0;
+pub(crate) const NEW: usize = 1;
+pub(crate) const THIRD: usize = 2;
 
-fn mirrored_cluster() -> SimulatedZones {
+pub(crate) fn mirrored_cluster() -> SimulatedZones {
     let policy = Policy {
         mode: Mode::Snapshot,
         home: Some(ZoneId(1)),
@@ -35,7 +35,7 @@ fn mirrored_cluster() -> SimulatedZones {
     SimulatedZones::with_policy(SHARDS, policy)
 }
 
-fn request_alter(
+pub(crate) fn request_alter(
     world: &mut SimulatedZones,
     node: usize,
     action: AlterAction,
@@ -48,7 +48,7 @@ fn request_alter(
     world.request(node, request).unwrap()
 }
 
-fn promote(world: &mut SimulatedZones) {
+pub(crate) fn promote(world: &mut SimulatedZones) {
     let promote = AlterAction::Promote {
         zone: ZoneId(2),
         force: true,
@@ -63,14 +63,14 @@ fn home(world: &SimulatedZones, node: usize) -> Option<ZoneId> {
     keyspace.policy.home
 }
 
-fn divergence(world: &SimulatedZones, node: usize) -> PromotionDivergence {
+pub(crate) fn divergence(world: &SimulatedZones, node: usize) -> PromotionDivergence {
     let core = world.nodes[node].core.as_ref().unwrap();
     let catalog = core.catalog();
     let keyspace = catalog.keyspace_named("default").unwrap();
     keyspace.divergence.clone().unwrap()
 }
 
-fn run_until_home(world: &mut SimulatedZones, node: usize, zone: u16) {
+pub(crate) fn run_until_home(world: &mut SimulatedZones, node: usize, zone: u16) {
     for _ in 0..200 {
         if home(world, node) == Some(ZoneId(zone)) {
             return;
@@ -81,7 +81,7 @@ fn run_until_home(world: &mut SimulatedZones, node: usize, zone: u16) {
     panic!("never home: {:?}", core.catalog().keyspaces);
 }
 
-fn run_until_recovered(world: &mut SimulatedZones) {
+pub(crate) fn run_until_recovered(world: &mut SimulatedZones) {
     for _ in 0..400 {
         if divergence(world, NEW).recovery == WriteRecoveryStatus::Complete {
             return;
@@ -92,7 +92,7 @@ fn run_until_recovered(world: &mut SimulatedZones) {
     panic!("never whole: {:?}", core.catalog().keyspaces);
 }
 
-fn values(world: &SimulatedZones, node: usize, key: &str) -> Vec<String> {
+pub(crate) fn values(world: &SimulatedZones, node: usize, key: &str) -> Vec<String> {
     let siblings = world.siblings(node, key);
     let mut values: Vec<String> = siblings
         .iter()
@@ -105,7 +105,7 @@ fn values(world: &SimulatedZones, node: usize, key: &str) -> Vec<String> {
 
 /// Returns the values of `key` that a client reads from a mirror. The mirror must already have
 /// received a snapshot.
-fn mirrored_values(world: &mut SimulatedZones, node: usize, key: &str) -> Vec<String> {
+pub(crate) fn mirrored_values(world: &mut SimulatedZones, node: usize, key: &str) -> Vec<String> {
     let read = Request::from(Read {
         keyspace: world.keyspace(node),
         level: ReadLevel::Eventual,

@@ -1,6 +1,7 @@
 //! Tests one replica of a group in isolation, with scripted messages from the other replicas.
 
 mod access_preconditions;
+mod member_changes;
 
 use meridian_causal::{Incarnation, ZoneId};
 use meridian_storage::{Durability, Engine, MemoryEngine};

@@ -154,6 +154,27 @@ fn version_deleted_and_collected_by_the_source_becomes_a_tombstone() {
     home.check();
 }
 
+/// A mirror drops a tombstone without waiting for a concurrent write of a former home zone.
+#[test]
+fn group_filled_from_a_mirror_takes_over_the_tombstones_that_the_mirror_dropped() {
+    let [mut former_home, mut home, mut mirror, mut filled] = [1, 2, 3, 4].map(TestZone::new);
+    former_home.put("k", "concurrent");
+    home.delete("k");
+    mirror.pull_all(&home);
+    let claimed = home.received().clone();
+    mirror.peer_received.insert(incarnation(2), claimed);
+    assert_eq!((mirror.run_gc(&[2, 3]), mirror.run_gc(&[2, 3])), (0, 1));
+    home.pull_all(&former_home);
+    mirror.pull_all(&former_home);
+
+    filled.run_anti_entropy(&mirror, |_, _| {});
+    assert_eq!(filled.values("k"), ["concurrent"]);
+
+    filled.run_anti_entropy(&home, |_, _| {});
+    assert_eq!(filled.values("k"), home.values("k"));
+    assert_eq!(filled.values("k").len(), 2);
+}
+
 #[test]
 fn writes_made_during_anti_entropy_are_preserved() {
     let (mut a, mut b) = lagging_pair();
