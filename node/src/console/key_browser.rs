@@ -56,10 +56,7 @@ pub(super) async fn list_keys(user: &ConsoleUser<'_>, params: &Value) -> Result<
                 ..scan.clone()
             },
             dir_len,
-            CallContext {
-                permissions: &permissions,
-                timeout: TIMEOUT,
-            },
+            CallContext::new(&permissions, TIMEOUT),
         )
     };
     match page_at(Kind::Linearizable).await {

@@ -48,6 +48,15 @@ pub(crate) struct CallContext<'a> {
     pub(crate) timeout: Duration,
 }
 
+impl<'a> CallContext<'a> {
+    pub(crate) const fn new(permissions: &'a Permissions, timeout: Duration) -> Self {
+        Self {
+            permissions,
+            timeout,
+        }
+    }
+}
+
 /// Implements the `Kv` service of `kv.v1`.
 #[derive(Clone, Debug)]
 pub(crate) struct KvService {

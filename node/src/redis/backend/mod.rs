@@ -160,10 +160,7 @@ impl<'a> KeyspaceClient<'a> {
         mut on_result: impl FnMut(usize, OpResult) + Send,
     ) {
         let count = ops.len();
-        let access = CallContext {
-            permissions: &self.permissions,
-            timeout: self.time_left(),
-        };
+        let access = CallContext::new(&self.permissions, self.time_left());
         let forward = |index, result: Result<WireResponse, ApiError>| {
             on_result(
                 index,

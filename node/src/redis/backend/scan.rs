@@ -137,10 +137,7 @@ impl KeyspaceClient<'_> {
                 self.keyspace,
                 scan.clone(),
                 None,
-                CallContext {
-                    permissions: &self.permissions,
-                    timeout,
-                },
+                CallContext::new(&self.permissions, timeout),
             )
         })
         .await
@@ -261,13 +258,8 @@ impl KeyspaceClient<'_> {
     /// own counts if they are available, and scans the keyspace otherwise.
     pub(in crate::redis) async fn count_keys(&self) -> Result<u64, Reply> {
         let counted = self.read_with_retries(|timeout| {
-            self.service.count_keys(
-                self.keyspace,
-                CallContext {
-                    permissions: &self.permissions,
-                    timeout,
-                },
-            )
+            self.service
+                .count_keys(self.keyspace, CallContext::new(&self.permissions, timeout))
         });
         let (counted, reserved) =
             tokio::try_join!(counted, self.count_by_scan(redis_script_keys::PREFIX))?;
@@ -281,13 +273,8 @@ impl KeyspaceClient<'_> {
     /// `None` if the shards cannot count them.
     pub(in crate::redis) async fn count_expiring_keys(&self) -> Option<u64> {
         let counted = self.read_with_retries(|timeout| {
-            self.service.count_ttls(
-                self.keyspace,
-                CallContext {
-                    permissions: &self.permissions,
-                    timeout,
-                },
-            )
+            self.service
+                .count_ttls(self.keyspace, CallContext::new(&self.permissions, timeout))
         });
         let (counted, reserved) =
             tokio::try_join!(counted, self.count_by_scan(redis_script_keys::PREFIX)).ok()?;

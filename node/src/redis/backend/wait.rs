@@ -92,10 +92,7 @@ impl KeyspaceClient<'_> {
             .execute_batch(
                 self.keyspace,
                 vec![op],
-                CallContext {
-                    permissions: &self.permissions,
-                    timeout,
-                },
+                CallContext::new(&self.permissions, timeout),
             )
             .await;
         let result = results.and_then(|mut results| match results.pop() {

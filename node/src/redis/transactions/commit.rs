@@ -114,10 +114,7 @@ impl KeyspaceClient<'_> {
     /// Checks that the keys of a read-only transaction are unchanged, which proves that all values
     /// that it read were current at the same time.
     async fn validate_reads(&self, compare: Vec<kv::Compare>) -> Result<CommitOutcome, Reply> {
-        let access = CallContext {
-            permissions: &self.permissions,
-            timeout: self.time_left(),
-        };
+        let access = CallContext::new(&self.permissions, self.time_left());
         match self
             .service
             .comparisons_hold(self.keyspace, compare, access)

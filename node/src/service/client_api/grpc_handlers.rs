@@ -132,10 +132,8 @@ impl KvService {
         T: Sync,
     {
         let timeout = deadline::from_header(request.metadata(), DEADLINE_DEFAULT);
-        let ctx = CallContext {
-            permissions: &permissions_of(request),
-            timeout,
-        };
+        let permissions = permissions_of(request);
+        let ctx = CallContext::new(&permissions, timeout);
         let results = self.execute_batch(keyspace, vec![op], ctx).await;
         let result = results.and_then(|mut results| {
             results
@@ -289,14 +287,7 @@ impl Kv for KvService {
         };
         let ops = keys.iter().map(get).collect();
         let results = self
-            .execute_batch(
-                &keyspace,
-                ops,
-                CallContext {
-                    permissions: &permissions,
-                    timeout,
-                },
-            )
+            .execute_batch(&keyspace, ops, CallContext::new(&permissions, timeout))
             .await
             .map_err(|error| error.to_status())?;
         let mut budget = size_limit::BatchBudget::new(limit, &keys);
@@ -336,14 +327,7 @@ impl Kv for KvService {
         let keys = ops.iter().map(|op| op.key().cloned());
         let keys: Vec<bytes::Bytes> = keys.map(Option::unwrap_or_default).collect();
         let results = self
-            .execute_batch(
-                &keyspace,
-                ops,
-                CallContext {
-                    permissions: &permissions,
-                    timeout,
-                },
-            )
+            .execute_batch(&keyspace, ops, CallContext::new(&permissions, timeout))
             .await
             .map_err(|error| error.to_status())?;
         let outcomes = keys.into_iter().zip(results).map(|(key, result)| {
@@ -399,10 +383,8 @@ impl Kv for KvService {
         let message = std::mem::take(request.get_mut());
         let timeout = deadline::from_header_and_ms(request.metadata(), message.deadline_ms);
         let transact = message.transact.unwrap_or_default();
-        let ctx = CallContext {
-            permissions: &permissions_of(&request),
-            timeout,
-        };
+        let permissions = permissions_of(&request);
+        let ctx = CallContext::new(&permissions, timeout);
         let done = self.transact_once(&message.keyspace, transact, ctx);
         let limit = size_limit::from_header(request.metadata());
         size_limit::check_response(done.await, limit, size_limit::transaction_effect)
@@ -414,10 +396,8 @@ impl Kv for KvService {
     ) -> Result<Response<kv::ViewOpenResponse>, Status> {
         let timeout =
             deadline::from_header_and_ms(request.metadata(), request.get_ref().deadline_ms);
-        let ctx = CallContext {
-            permissions: &permissions_of(&request),
-            timeout,
-        };
+        let permissions = permissions_of(&request);
+        let ctx = CallContext::new(&permissions, timeout);
         let opened = self.open_view(&request.get_ref().keyspace, is_forwarded(&request), ctx);
         opened
             .await
@@ -430,10 +410,8 @@ impl Kv for KvService {
         request: Request<kv::ViewCloseRequest>,
     ) -> Result<Response<kv::ViewCloseResponse>, Status> {
         let timeout = deadline::from_header(request.metadata(), DEADLINE_DEFAULT);
-        let ctx = CallContext {
-            permissions: &permissions_of(&request),
-            timeout,
-        };
+        let permissions = permissions_of(&request);
+        let ctx = CallContext::new(&permissions, timeout);
         let closed = self.close_view(&request.get_ref().view, ctx).await;
         closed
             .map(|()| Response::new(kv::ViewCloseResponse {}))
@@ -466,10 +444,7 @@ impl Kv for KvService {
             let permissions = permissions_of(&request);
             self.renew_lease(
                 request.into_inner(),
-                CallContext {
-                    permissions: &permissions,
-                    timeout,
-                },
+                CallContext::new(&permissions, timeout),
             )
             .await
         };
@@ -485,10 +460,7 @@ impl Kv for KvService {
             let permissions = permissions_of(&request);
             self.end_lease(
                 request.into_inner(),
-                CallContext {
-                    permissions: &permissions,
-                    timeout,
-                },
+                CallContext::new(&permissions, timeout),
             )
             .await
         };
@@ -505,10 +477,7 @@ impl Kv for KvService {
             self.get_lease(
                 is_forwarded(&request),
                 request.into_inner(),
-                CallContext {
-                    permissions: &permissions,
-                    timeout,
-                },
+                CallContext::new(&permissions, timeout),
             )
             .await
         };

@@ -136,34 +136,25 @@ impl KvService {
             let Response::Read(read) = result else {
                 return Err(ApiError::unexpected_response());
             };
-            match read.without_mirror_stamp() {
-                ReadResult::Page { keys, more } => pages.push((keys, more)),
-                ReadResult::Range {
-                    keys,
+            let result = read.without_mirror_stamp();
+            if let ReadResult::Page { keys, more } = result {
+                pages.push((keys, more));
+            } else if let ReadResult::Range {
+                keys,
+                end,
+                stamp,
+                more,
+            } = result
+            {
+                range_stamps.push(plan.range_stamp(
+                    shard,
+                    scope.log_incarnation(shard),
                     end,
                     stamp,
-                    more,
-                } => {
-                    range_stamps.push(plan.range_stamp(
-                        shard,
-                        scope.log_incarnation(shard),
-                        end,
-                        stamp,
-                    ));
-                    pages.push((keys, more));
-                }
-                ReadResult::Key(_)
-                | ReadResult::Digest(_)
-                | ReadResult::Count(_)
-                | ReadResult::Invalidation(_)
-                | ReadResult::Changes(_)
-                | ReadResult::StampedKey { .. }
-                | ReadResult::Validated(_)
-                | ReadResult::Leases(_)
-                | ReadResult::RecoveredWrites { .. }
-                | ReadResult::BackupDelta(_)
-                | ReadResult::Annotated(_)
-                | ReadResult::Mirrored(..) => return Err(ApiError::unexpected_response()),
+                ));
+                pages.push((keys, more));
+            } else {
+                return Err(ApiError::unexpected_response());
             }
         }
         let stamps: usize = range_stamps.iter().map(prost::Message::encoded_len).sum();
