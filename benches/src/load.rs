@@ -13,6 +13,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use az::SaturatingAs;
 use bytes::Bytes;
 use hdrhistogram::Histogram;
 use meridian_client::proto::kv::v1 as wire;
@@ -256,8 +257,7 @@ impl LoadState {
         match response {
             Ok(was_found) => {
                 latency::record(latencies, due.elapsed());
-                let second =
-                    usize::try_from(self.started.elapsed().as_secs()).unwrap_or(usize::MAX);
+                let second = self.started.elapsed().as_secs().saturating_as::<usize>();
                 if second >= per_second.len() {
                     per_second.resize(second.saturating_add(1), 0);
                 }

@@ -1,5 +1,6 @@
 //! Reads some fields of a map, at a cost that does not depend on the map's size.
 
+use az::SaturatingAs;
 use bytes::Bytes;
 
 use crate::proto::kv::v1 as wire;
@@ -51,7 +52,7 @@ impl FieldSelection {
         let next = map
             .fields
             .keys()
-            .nth(usize::try_from(*limit).unwrap_or(usize::MAX))
+            .nth((*limit).saturating_as::<usize>())
             .filter(|_| *limit > 0)
             .cloned();
         map.fields

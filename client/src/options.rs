@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use az::SaturatingAs;
 use bytes::Bytes;
 use meridian_proto::kv::v1 as wire;
 
@@ -287,7 +288,7 @@ impl ScanQuery {
 }
 
 pub(crate) fn millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+    duration.as_millis().saturating_as::<u64>()
 }
 
 #[cfg(test)]

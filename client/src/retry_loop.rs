@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use az::SaturatingAs;
 use meridian_proto::kv::v1 as wire;
 use meridian_proto::retry::MAJORITY_REACHABLE;
 use wire::operation::Operation;
@@ -198,7 +199,7 @@ impl<'a> RetryLoop<'a> {
         let remaining = until.saturating_duration_since(Instant::now());
         wire::Operation {
             id: 0,
-            deadline_ms: u32::try_from(millis(remaining)).unwrap_or(u32::MAX).max(1),
+            deadline_ms: millis(remaining).saturating_as::<u32>().max(1),
             forward: self.inner.forward,
             operation: Some(self.operation.clone()),
         }

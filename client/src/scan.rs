@@ -1,5 +1,6 @@
 //! Paginated range scans.
 
+use az::SaturatingAs;
 use bytes::Bytes;
 use futures::{Stream, TryStreamExt as _, stream};
 
@@ -85,7 +86,7 @@ impl Scan {
     #[must_use]
     pub fn with_limit(mut self, limit: usize) -> Self {
         if self.query.page_size == 0 {
-            self.query.page_size = u32::try_from(limit).unwrap_or(u32::MAX).min(PAGE_KEYS_MAX);
+            self.query.page_size = limit.saturating_as::<u32>().min(PAGE_KEYS_MAX);
         }
         Self {
             remaining: limit,

@@ -11,6 +11,7 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
+use az::SaturatingAs;
 use bytes::{BufMut as _, Bytes, BytesMut};
 
 use crate::tokens_and_op_ids::SessionToken;
@@ -119,7 +120,7 @@ fn encode_bundle(tokens: &[(u64, Bytes)]) -> Bytes {
     let mut bundle = BytesMut::new();
     bundle.put_u8(BUNDLE_MARKER);
     for (_, token) in tokens {
-        bundle.put_u32(u32::try_from(token.len()).unwrap_or(u32::MAX));
+        bundle.put_u32(token.len().saturating_as::<u32>());
         bundle.put_slice(token);
     }
     bundle.freeze()

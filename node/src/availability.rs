@@ -7,6 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use az::SaturatingAs;
 use meridian_causal::ZoneId;
 use meridian_core::Error;
 use meridian_core::api::request::{GroupStatus, RejectReasons};
@@ -137,7 +138,7 @@ impl AvailabilityCheck<'_> {
         }
         let error = Error::ZonesShort {
             zones: zones.into_iter().collect(),
-            need: u16::try_from(policy.zones.len()).unwrap_or(u16::MAX),
+            need: policy.zones.len().saturating_as::<u16>(),
         };
         RejectReasons {
             writes: Some(error.reason()),

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use az::SaturatingAs;
 use meridian_core::Now;
 use meridian_core::ids::NodeId;
 use meridian_core::time::clock_sample::ClockReport;
@@ -107,7 +108,10 @@ impl Clock {
 
     /// Returns the nanoseconds of monotonic time since this clock was started.
     pub(crate) fn mono_ns(&self) -> u64 {
-        u64::try_from(time_since_boot().saturating_sub(self.start).as_nanos()).unwrap_or(u64::MAX)
+        time_since_boot()
+            .saturating_sub(self.start)
+            .as_nanos()
+            .saturating_as::<u64>()
     }
 
     /// Returns whether a majority of the nodes agree on the wall clock.
@@ -232,8 +236,8 @@ fn read_system_clocks() -> Now {
     let wall_ms = since_epoch.map_or(0, |since_epoch| since_epoch.as_millis());
     let uptime = time_since_boot();
     Now {
-        mono_ns: u64::try_from(uptime.as_nanos()).unwrap_or(u64::MAX),
-        wall_ms: u64::try_from(wall_ms).unwrap_or(u64::MAX),
+        mono_ns: uptime.as_nanos().saturating_as::<u64>(),
+        wall_ms: wall_ms.saturating_as::<u64>(),
     }
 }
 

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
+use az::SaturatingAs;
 use bytes::Bytes;
 use meridian_core::Error;
 use meridian_core::api::mirror::{MirrorReadInfo, MirrorRequest, MirrorStatus};
@@ -346,7 +347,7 @@ impl CoreClient {
                 request: request.clone().into(),
                 authorized: Authorized::internal(),
             };
-            let slot = u64::try_from(index).unwrap_or(u64::MAX);
+            let slot = index.saturating_as::<u64>();
             let ticket = self.new_ticket(&call, slot, &replies, timeout);
             self.cores.submit_to(
                 index,
@@ -407,7 +408,5 @@ fn order_by_slot(done: Vec<CompletedRequest>, count: usize) -> Vec<Result<Respon
 
 /// Converts `duration` to milliseconds, rounded down but at least 1.
 pub(crate) fn millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis())
-        .unwrap_or(u64::MAX)
-        .max(1)
+    duration.as_millis().saturating_as::<u64>().max(1)
 }

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use az::SaturatingAs;
 use bytes::Bytes;
 use meridian_client::{Entry, Expiry, Sibling, WatchEvent, WriteLevel, Written};
 use pyo3::IntoPyObject;
@@ -127,5 +128,5 @@ impl From<WatchEvent> for WatchEventDict {
 }
 
 pub(crate) fn millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+    duration.as_millis().saturating_as::<u64>()
 }

@@ -10,6 +10,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use az::SaturatingAs;
 use bytes::Bytes;
 use meridian_causal::SiblingSet;
 
@@ -87,7 +88,7 @@ impl CacheChecker {
             Some((key, how)) => Err(format!(
                 "key {key:?} changed ({how}), but a client cache received no invalidation for it"
             )),
-            None => Ok(u64::try_from(changed.len()).unwrap_or(u64::MAX)),
+            None => Ok(changed.len().saturating_as::<u64>()),
         }
     }
 }

@@ -63,6 +63,7 @@ mod zone_copies;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use az::SaturatingAs;
 use bytes::Bytes;
 use causal_history::{CausalHistory, describe_key};
 use meridian_causal::{OpId, ZoneId};
@@ -434,7 +435,7 @@ impl RunObserver {
     /// Returns the number of mirror responses checked, and the number of distinct snapshot copies
     /// (mirror generations) that they came from.
     pub fn mirror_check_counts(&self) -> (u64, u64) {
-        let generations = u64::try_from(self.mirrors.generations.len()).unwrap_or(u64::MAX);
+        let generations = self.mirrors.generations.len().saturating_as::<u64>();
         (self.mirrors.checked, generations)
     }
 

@@ -16,6 +16,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
+use az::SaturatingAs;
 use clap::{Args, ValueEnum};
 
 use super::experiment::Experiment;
@@ -228,7 +229,7 @@ fn run_seeds(args: &RunArgs, experiment: &Experiment) -> Result<ExperimentOutcom
 }
 
 fn seed_count(seeds: u64) -> usize {
-    usize::try_from(seeds).unwrap_or(usize::MAX)
+    seeds.saturating_as::<usize>()
 }
 
 fn run_in_parallel(

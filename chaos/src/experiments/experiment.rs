@@ -3,6 +3,7 @@
 //!
 //! The same definition runs on the simulator (`simulated`) and on real processes (`real`).
 
+use az::SaturatingAs;
 use meridian_core::catalog::Policy;
 
 use super::guarantee::Guarantee;
@@ -59,7 +60,7 @@ impl ClusterTopology {
 
     /// Returns the number of zones.
     pub fn zone_count(&self) -> u16 {
-        u16::try_from(self.zones.len()).unwrap_or(u16::MAX)
+        self.zones.len().saturating_as::<u16>()
     }
 
     /// Returns the total number of nodes.

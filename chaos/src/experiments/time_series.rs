@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use az::SaturatingAs;
+
 use super::outages;
 use super::outcome::{OpKind, OpSeries, Outages, TimeInterval, ZoneSeries};
 use super::recorded_op::RecordedOp;
@@ -144,7 +146,7 @@ impl TimeAxis {
 
 /// Converts nanoseconds to milliseconds, truncated to two decimal places for readability.
 fn to_millis(ns: u64) -> f64 {
-    let micros = u32::try_from(ns / 1_000).unwrap_or(u32::MAX);
+    let micros = (ns / 1_000).saturating_as::<u32>();
     f64::from(micros / 10) / 100.0
 }
 

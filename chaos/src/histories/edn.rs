@@ -6,6 +6,8 @@ use std::fmt;
 use std::iter::Peekable;
 use std::str::Chars;
 
+use az::SaturatingAs;
+
 /// Maximum nesting depth of collections.
 const DEPTH_MAX: usize = 16;
 
@@ -36,7 +38,7 @@ impl Edn {
 
     /// Creates an integer. Histories keep their numbers below 2^63; a larger number saturates.
     pub fn int(number: u64) -> Self {
-        Self::Int(i64::try_from(number).unwrap_or(i64::MAX))
+        Self::Int(number.saturating_as::<i64>())
     }
 
     /// Creates an integer from `Some`, or `nil` from `None`.

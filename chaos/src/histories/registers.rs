@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::io::{self, Write};
 
+use az::SaturatingAs;
 use serde::{Deserialize, Serialize};
 
 use super::HistoryError;
@@ -114,7 +115,7 @@ struct ValueIds<'a>(BTreeMap<&'a str, u64>);
 
 impl<'a> ValueIds<'a> {
     fn intern(&mut self, value: Option<&'a str>) -> Option<u64> {
-        let next = u64::try_from(self.0.len()).unwrap_or(u64::MAX);
+        let next = self.0.len().saturating_as::<u64>();
         Some(*self.0.entry(value?).or_insert(next))
     }
 

@@ -8,6 +8,7 @@
 
 use std::time::{Duration, Instant};
 
+use az::SaturatingAs;
 use meridian_client::proto::admin::v1 as admin;
 use meridian_client::proto::kv::v1::read_level::Kind;
 use meridian_client::{Admin, Client, Error, NodeAdmin};
@@ -152,7 +153,7 @@ impl ThreeZoneCluster {
     /// Sets the network delays between the zones on every node.
     pub(super) async fn apply_delays(&self) -> Result<(), String> {
         for (from, to) in PAIRS {
-            let delay_ms = u64::try_from(self.delay(from, to).as_millis()).unwrap_or(u64::MAX);
+            let delay_ms = self.delay(from, to).as_millis().saturating_as::<u64>();
             let request = admin::FaultDelayRequest {
                 from: self.name(from)?,
                 to: self.name(to)?,

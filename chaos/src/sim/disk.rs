@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use az::SaturatingAs;
 use meridian_causal::parse_integer;
 use meridian_core::config::InjectedBugs;
 use meridian_core::log::value_locator;
@@ -119,7 +120,7 @@ impl SimDisk {
         if parse_integer(&value).is_some() || spared.contains(&(*file, range.start)) {
             return Ok(false);
         }
-        let start = usize::try_from(range.start).unwrap_or(usize::MAX);
+        let start = range.start.saturating_as::<usize>();
         self.files
             .corrupt(*file, start.saturating_add(rng.index(value.len())));
         Ok(true)

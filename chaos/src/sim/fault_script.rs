@@ -4,6 +4,7 @@
 //! A script involves no randomness. An experiment disables all random faults, so only those of its
 //! script occur.
 
+use az::SaturatingAs;
 use meridian_core::api::request::AlterAction;
 
 use crate::sim::nemesis::FaultAction;
@@ -33,7 +34,7 @@ pub fn count_alters(script: &FaultScript) -> (u32, u32) {
             }
             ScriptedFault::Fault(_) | ScriptedFault::OnLeader(..) => false,
         });
-        u32::try_from(requests.count()).unwrap_or(u32::MAX)
+        requests.count().saturating_as::<u32>()
     };
     (count(false), count(true))
 }

@@ -18,6 +18,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use az::SaturatingAs;
 use meridian_causal::ZoneId;
 use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_core::catalog::zone_copies::FallbackSource;
@@ -268,7 +269,7 @@ impl KeyspaceLineage {
     fn completed_splits(&self) -> u64 {
         let opened = self.keyspaces.values().filter(|info| info.is_opened);
         let counts: BTreeSet<u16> = opened.filter_map(|info| info.shards).collect();
-        u64::try_from(counts.len().saturating_sub(1)).unwrap_or(u64::MAX)
+        counts.len().saturating_sub(1).saturating_as::<u64>()
     }
 
     /// Returns the largest number of zones that have stored `keyspace` at the same time.
@@ -384,14 +385,14 @@ impl KeyspaceLineage {
             let successors = self.keyspaces.iter();
             let successors = successors.filter(|(id, _)| **id != KeyspaceId::DEFAULT);
             let matching = successors.filter(|(_, info)| predicate(info)).count();
-            u64::try_from(matching).unwrap_or(u64::MAX)
+            matching.saturating_as::<u64>()
         };
         let (started, completed) = (count(&|_| true), count(&|info| info.is_opened));
         let in_progress = u64::from(self.current_alter.is_some());
         PolicyChangeCounts {
             started,
             completed,
-            promoted: u64::try_from(self.promotions().count()).unwrap_or(u64::MAX),
+            promoted: self.promotions().count().saturating_as::<u64>(),
             splits: self.completed_splits(),
             cancelled: started.saturating_sub(completed + in_progress),
             sealing_timeouts: self.sealing_timeouts,

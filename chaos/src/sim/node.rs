@@ -13,6 +13,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use az::SaturatingAs;
 use meridian_causal::ZoneId;
 use meridian_core::api::inputs_outputs::{Observation, ReleasedRead};
 use meridian_core::api::link_delays::LinkDelays;
@@ -145,7 +146,7 @@ pub fn cluster_seed(topology: Topology, absent: &BTreeSet<usize>) -> ClusterSeed
 
 /// Returns the initial id of the node with the given index.
 pub fn node_id(node: usize) -> NodeId {
-    NodeId(u64::try_from(node).unwrap_or(u64::MAX).saturating_add(1))
+    NodeId(node.saturating_as::<u64>().saturating_add(1))
 }
 
 /// The difference between successive ids of one machine. A machine gets a new id each time it
@@ -154,7 +155,7 @@ const NODE_ID_STRIDE: u64 = 1_000;
 
 /// Returns the index of the machine that has the node id `id`.
 pub fn node_index(id: NodeId) -> usize {
-    usize::try_from(id.0.saturating_sub(1) % NODE_ID_STRIDE).unwrap_or(usize::MAX)
+    (id.0.saturating_sub(1) % NODE_ID_STRIDE).saturating_as::<usize>()
 }
 
 /// Returns the next id for the machine with index `node`. `last` is the greatest id assigned so
@@ -168,7 +169,7 @@ pub fn next_node_id(node: usize, last: NodeId) -> NodeId {
 
 /// Returns the id of the zone with the given zero-based index.
 pub fn zone_id(zone: usize) -> ZoneId {
-    ZoneId(u16::try_from(zone + 1).unwrap_or(u16::MAX))
+    ZoneId((zone + 1).saturating_as::<u16>())
 }
 
 impl SimNode {

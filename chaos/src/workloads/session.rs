@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use az::SaturatingAs;
 use meridian_client::{Client, Effect, Error, Versions};
 
 use crate::histories::operation_sample::OperationSample;
@@ -185,7 +186,7 @@ impl WorkloadSession {
 
     /// Returns the time since the session started, in nanoseconds.
     pub fn now_ns(&self) -> u64 {
-        u64::try_from(self.started_at.elapsed().as_nanos()).unwrap_or(u64::MAX)
+        self.started_at.elapsed().as_nanos().saturating_as::<u64>()
     }
 
     /// Returns the key `PREFIX/kind/name`, where `PREFIX` is the key prefix that is unique to this

@@ -1,5 +1,6 @@
 //! A keyspace's replication settings, in the form stored in a manifest.
 
+use az::SaturatingAs;
 use meridian_proto::admin::v1::Policy;
 use serde::{Deserialize, Serialize};
 
@@ -78,7 +79,7 @@ impl From<Settings> for Policy {
             epoch: 0,
             read_level: settings.read_level,
             read_max_age_ms: settings.read_max_age_ms,
-            read_zones: u32::try_from(settings.read_zones).unwrap_or(u32::MAX),
+            read_zones: settings.read_zones.saturating_as::<u32>(),
             conflicts: settings.conflicts,
             keep_losers_ms: settings.keep_losers_ms,
             read_leases: String::new(),

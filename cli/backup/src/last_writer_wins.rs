@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use az::SaturatingAs;
 use bytes::Bytes;
 use meridian_causal::{
     CausalContext, Content, Dot, Hlc, Incarnation, Sibling, SiblingDedup, SiblingSet,
@@ -43,7 +44,7 @@ fn to_sibling_set(versions: &[BackupVersion]) -> SiblingSet {
             content: content(version),
             written_at: Hlc::new(
                 version.written_at_ms,
-                u16::try_from(version.written_at_order).unwrap_or(u16::MAX),
+                version.written_at_order.saturating_as::<u16>(),
             ),
             expires_at_ms: Some(version.expires_at_ms).filter(|time| *time > 0),
             op_id: None,

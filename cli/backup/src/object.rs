@@ -8,6 +8,7 @@
 
 use std::io::Read as _;
 
+use az::SaturatingAs;
 use bytes::{Buf as _, Bytes};
 use meridian_proto::admin::v1::BackupEntry;
 use prost::Message as _;
@@ -147,7 +148,7 @@ fn decompress_frame(bytes: &[u8]) -> std::io::Result<(Bytes, usize)> {
     let read = (&mut decoder)
         .take(FRAME_BYTES_MAX)
         .read_to_end(&mut frame)?;
-    if u64::try_from(read).unwrap_or(u64::MAX) >= FRAME_BYTES_MAX {
+    if read.saturating_as::<u64>() >= FRAME_BYTES_MAX {
         return Err(std::io::Error::other(
             "a compressed block is invalid: its uncompressed size exceeds the limit of the backup format",
         ));
@@ -164,7 +165,7 @@ fn checksum(bytes: &[u8]) -> String {
 }
 
 fn length(bytes: &Bytes) -> u64 {
-    u64::try_from(bytes.len()).unwrap_or(u64::MAX)
+    bytes.len().saturating_as::<u64>()
 }
 
 #[cfg(test)]

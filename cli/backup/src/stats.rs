@@ -3,6 +3,7 @@
 
 use std::fmt;
 
+use az::SaturatingAs;
 use meridian_causal::content_digest;
 use meridian_proto::admin::v1::{BackupEntry, BackupVersion};
 use serde::{Deserialize, Serialize};
@@ -155,7 +156,7 @@ impl EntryStats {
             return;
         }
         let expiring = versions.iter().filter(|version| version.expires_at_ms > 0);
-        self.counts.expiring += u64::try_from(expiring.count()).unwrap_or(u64::MAX);
+        self.counts.expiring += expiring.count().saturating_as::<u64>();
         self.counts.keys += 1;
         self.counts.maps += u64::from(versions.iter().any(|version| !version.fields.is_empty()));
         self.counts.conflicts += u64::from(versions.len() > 1);

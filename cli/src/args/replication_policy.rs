@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use az::SaturatingAs;
 use clap::{Args, ValueEnum};
 use meridian_client::ReadLevel;
 use meridian_client::proto::admin::v1 as wire;
@@ -190,9 +191,7 @@ fn value_name<T: ValueEnum>(choice: Option<T>) -> String {
 /// millisecond therefore becomes 1.
 fn millis(duration: Option<Duration>) -> u64 {
     duration.map_or(0, |duration| {
-        u64::try_from(duration.as_millis())
-            .unwrap_or(u64::MAX)
-            .max(1)
+        duration.as_millis().saturating_as::<u64>().max(1)
     })
 }
 

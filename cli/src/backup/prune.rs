@@ -7,6 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use az::SaturatingAs;
 use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use meridian_backup::{BackupId, BackupInventory, SourceCluster, paths};
@@ -86,7 +87,7 @@ fn outdated_backups(
         Some(_) => 0,
         None => args.keep.unwrap_or(1),
     };
-    let outdated = inventory.outdated_backups(usize::try_from(keep).unwrap_or(usize::MAX), now_ms);
+    let outdated = inventory.outdated_backups(keep.saturating_as::<usize>(), now_ms);
     match args.keep_within {
         Some(period) => &outdated - &inventory.backups_within(crate::json::millis(period), now_ms),
         None => outdated,

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use az::SaturatingAs;
 use bytes::Bytes;
 use futures::future::join_all;
 use meridian_backup::ContentDigest;
@@ -69,7 +70,7 @@ impl ViewReader<'_> {
     /// Sends a request for the last of `shards` shards. The nodes serve the first shard of a keyspace
     /// that has been split only after that.
     pub(super) async fn confirm_shard_count(&self, shards: usize) -> Result<(), Error> {
-        let last = u32::try_from(shards.saturating_sub(1)).unwrap_or(u32::MAX);
+        let last = shards.saturating_sub(1).saturating_as::<u32>();
         let page = self.read_page(last, wire::Want::Nothing, None, Bytes::new());
         page.await.map(|_page| ())
     }

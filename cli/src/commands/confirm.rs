@@ -7,6 +7,7 @@ use std::io::{BufRead as _, IsTerminal as _, stderr, stdin};
 use std::sync::Arc;
 use std::time::Duration;
 
+use az::SaturatingAs;
 use bytes::Bytes;
 use meridian_client::{Client, ReadLevel, ReadOptions, ScanQuery};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -96,7 +97,7 @@ pub(super) async fn describe_key_count(client: &Client, prefix: Bytes) -> String
         let mut found = 0;
         while let Some(page) = scan.next_page().await.ok()? {
             found += page.entries.len();
-            if found > usize::try_from(COUNT_KEYS_MAX).unwrap_or(usize::MAX) {
+            if found > COUNT_KEYS_MAX.saturating_as::<usize>() {
                 return Some(format!("more than {COUNT_KEYS_MAX} keys"));
             }
         }

@@ -10,6 +10,7 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use az::SaturatingAs;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use meridian_client::proto::admin::v1 as wire;
@@ -224,7 +225,7 @@ impl Bundle {
         let mut archive = tar::Builder::new(GzEncoder::new(Vec::new(), Compression::default()));
         for (path, contents) in &self.files {
             let mut header = tar::Header::new_gnu();
-            header.set_size(u64::try_from(contents.len()).unwrap_or(u64::MAX));
+            header.set_size(contents.len().saturating_as::<u64>());
             header.set_mode(0o644);
             header.set_mtime(now.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs());
             archive.append_data(&mut header, format!("{dir}/{path}"), contents.as_bytes())?;

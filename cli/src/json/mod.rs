@@ -7,6 +7,7 @@ mod keyspaces;
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
+use az::SaturatingAs;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
@@ -48,7 +49,7 @@ fn with_key(key: &[u8], rest: Value) -> Value {
 }
 
 pub(crate) fn millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+    duration.as_millis().saturating_as::<u64>()
 }
 
 pub(crate) fn time(ms: u64) -> String {

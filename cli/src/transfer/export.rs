@@ -10,6 +10,7 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use az::SaturatingAs;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
@@ -213,7 +214,7 @@ impl ExportRun {
         let mut last_key = None;
         for entry in &page {
             self.progress.in_conflict += u64::from(entry.in_conflict());
-            let siblings = u32::try_from(entry.values().count()).unwrap_or(u32::MAX);
+            let siblings = entry.values().count().saturating_as::<u32>();
             let live = entry.siblings.iter().enumerate();
             let live = live.filter(|(_, sibling)| !sibling.deleted);
             for (sibling, (index, version)) in (1..).zip(live) {
@@ -331,7 +332,7 @@ impl ExportRun {
         if part.collection == meridian_client::collections::CollectionType::List {
             part.index = part
                 .index
-                .saturating_add(u32::try_from(part.members.len()).unwrap_or(u32::MAX));
+                .saturating_add(part.members.len().saturating_as::<u32>());
         }
         part.members = page.members;
         Ok((!part.members.is_empty(), page.next))

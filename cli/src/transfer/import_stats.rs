@@ -2,6 +2,7 @@
 
 use std::time::Instant;
 
+use az::SaturatingAs;
 use serde_json::{Map, Value, json};
 
 use crate::exit::Failure;
@@ -130,6 +131,6 @@ impl ImportStats {
 }
 
 fn records_per_second(records: u64, seconds: f64) -> f64 {
-    let records = u32::try_from(records).unwrap_or(u32::MAX);
+    let records = records.saturating_as::<u32>();
     f64::from(records) / seconds.max(0.001)
 }

@@ -5,6 +5,7 @@
 
 use std::time::{Duration, Instant, SystemTime};
 
+use az::SaturatingAs;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use meridian_client::collections::{Member, MemberOp};
@@ -196,7 +197,7 @@ impl PendingWrite {
             let (count, index) = (
                 chunk.len(),
                 part.index
-                    .saturating_add(u32::try_from(self.stored_fields).unwrap_or(u32::MAX)),
+                    .saturating_add(self.stored_fields.saturating_as::<u32>()),
             );
             client
                 .change_members(

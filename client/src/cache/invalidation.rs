@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use az::SaturatingAs;
 use meridian_proto::kv::v1 as wire;
 use tokio::sync::watch;
 use wire::readers_client::ReadersClient;
@@ -40,7 +41,7 @@ pub(super) async fn poll_invalidations(
     let mut request = wire::TouchedRequest {
         keyspace: client.keyspace_name().to_owned(),
         prefix: state.prefix.clone(),
-        wait_ms: u32::try_from(millis(wait)).unwrap_or(u32::MAX),
+        wait_ms: millis(wait).saturating_as::<u32>(),
         forward: inner.forward,
         ..wire::TouchedRequest::default()
     };

@@ -11,6 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Instant;
 
+use az::SaturatingAs;
 use bytes::Bytes;
 use futures::Stream;
 use meridian_proto::kv::v1 as wire;
@@ -141,9 +142,7 @@ impl OperateStream {
         tokio::spawn(read_responses(inbound, Arc::clone(&shared)));
         Ok(Arc::new(Self {
             queue,
-            slots: Arc::new(Semaphore::new(
-                usize::try_from(SLOTS_MAX).unwrap_or(usize::MAX),
-            )),
+            slots: Arc::new(Semaphore::new(SLOTS_MAX.saturating_as::<usize>())),
             shared,
             served_by: Arc::new(first.served_by.unwrap_or_default()),
         }))

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use az::SaturatingAs;
 use bytes::Bytes;
 use meridian_proto::kv::v1 as wire;
 use meridian_proto::kv::v1::kv_client::KvClient;
@@ -125,9 +126,7 @@ async fn open(
     let call = |attempt: UnaryAttempt| async move {
         let request = attempt.request(wire::ViewOpenRequest {
             keyspace: keyspace.to_owned(),
-            deadline_ms: u32::try_from(millis(attempt.timeout))
-                .unwrap_or(u32::MAX)
-                .max(1),
+            deadline_ms: millis(attempt.timeout).saturating_as::<u32>().max(1),
         });
         let request = crate::link::with_forwarding(request, inner.forward);
         KvClient::new(attempt.channel).view_open(request).await

@@ -5,6 +5,7 @@
 //! that equal values have equal bytes, and it never allocates more than a constant multiple of the
 //! input size.
 
+use az::SaturatingAs;
 use bytes::Bytes;
 use thiserror::Error;
 
@@ -133,7 +134,7 @@ impl<'a> CanonicalReader<'a> {
     pub(crate) fn item_count(&mut self, item_bytes_min: usize) -> Result<usize, DecodeError> {
         let declared = self.varint()?;
         let left = self.rest.len();
-        let count = usize::try_from(declared).unwrap_or(usize::MAX);
+        let count = declared.saturating_as::<usize>();
         let needed = count.saturating_mul(item_bytes_min);
         if needed > left {
             Err(DecodeError::Truncated { needed, left })

@@ -4,6 +4,7 @@
 //! into the context's writer ids. A key with one writer therefore spends seven bytes on the writer
 //! id, regardless of the number of siblings.
 
+use az::SaturatingAs;
 use bytes::Bytes;
 
 use crate::codec::{CanonicalReader, DecodeError, put_len, put_varint};
@@ -122,7 +123,7 @@ fn read_sibling(
     reader: &mut CanonicalReader<'_>,
     context: &CausalContext,
 ) -> Result<Sibling, DecodeError> {
-    let index = usize::try_from(reader.varint()?).unwrap_or(usize::MAX);
+    let index = reader.varint()?.saturating_as::<usize>();
     let incarnation = context
         .incarnations()
         .nth(index)

@@ -16,6 +16,7 @@
 //! Invariant: the subkeys of one key are adjacent in key order, with the expiry and the clears first. All subkeys
 //! of a shard are also adjacent.
 
+use az::SaturatingAs;
 use bytes::Bytes;
 
 /// The reserved prefix of the names of all subkeys (the separate records that store a map's fields
@@ -93,7 +94,7 @@ pub fn subkey_prefix(key: &[u8]) -> Vec<u8> {
         key.len() < usize::from(u16::MAX),
         "key length exceeds the limit"
     );
-    let length = u16::try_from(key.len()).unwrap_or(u16::MAX);
+    let length = key.len().saturating_as::<u16>();
     [SUBKEY_PREFIX, &length.to_be_bytes(), key].concat()
 }
 

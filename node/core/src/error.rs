@@ -1,6 +1,7 @@
 //! The errors that a request can fail with, and whether the request may have taken effect. See
 //! `docs/reference/errors.md`.
 
+use az::SaturatingAs;
 use meridian_causal::{CausalContext, Dot, OpId, UpdateError, ZoneId};
 use meridian_storage::StorageError;
 use serde::{Deserialize, Serialize};
@@ -405,8 +406,8 @@ impl Error {
     pub fn too_large(quantity: &str, found: usize, limit: usize) -> Self {
         Self::TooLarge {
             what: quantity.to_owned(),
-            found: u64::try_from(found).unwrap_or(u64::MAX),
-            limit: u64::try_from(limit).unwrap_or(u64::MAX),
+            found: found.saturating_as::<u64>(),
+            limit: limit.saturating_as::<u64>(),
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Performs the steps of a quorum recovery on one core, as part of its turns. `quorum_recovery` has
 //! the protocol.
 
+use az::SaturatingAs;
 use rand::Rng;
 
 use crate::api::quorum_recovery::{CoreSurvey, NodeSurvey, RecoveryRequest, RecoveryStep};
@@ -184,7 +185,7 @@ impl Core {
             .values()
             .map(|replica| replica.group.survey(self.complete_at_ms(replica)));
         Ok(Response::Surveyed(Box::new(CoreSurvey {
-            core_count: u16::try_from(node.config.core_count).unwrap_or(u16::MAX),
+            core_count: node.config.core_count.saturating_as::<u16>(),
             fence: self.recovery.fence().cloned(),
             recovered_round: catalog.recovery.round(),
             node: node_survey,

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use az::SaturatingAs;
 use meridian_core::api::catch_up::{CatchUp, CatchUpMethod, CatchUpTarget};
 use meridian_core::ids::{GroupId, KeyspaceId};
 
@@ -131,7 +132,7 @@ impl ProgressTracker {
                     keyspace,
                     target,
                     method: shards.clone().map(|shard| shard.method).max()?,
-                    shards: u32::try_from(shards.len()).unwrap_or(u32::MAX),
+                    shards: shards.len().saturating_as::<u32>(),
                     remaining_bytes: shards.map(|shard| shard.remaining_bytes()).sum(),
                     gain_bytes_per_s: i64::try_from(rate).unwrap_or(0),
                     is_not_gaining: span_ms >= WINDOW_MS

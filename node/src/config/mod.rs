@@ -32,6 +32,7 @@ use std::time::Duration;
 use crate::limits::DEADLINE_MAX;
 use crate::memory::{MemoryBudget, cgroup_limit_bytes};
 
+use az::SaturatingAs;
 use meridian_core::catalog::feature_level::VersionAnnouncement;
 use meridian_core::catalog::grant_policy::GrantPolicy;
 use meridian_core::config::{ClusterSeed, ConfigurableLimits, NodeSeed, TimingConfig};
@@ -209,7 +210,7 @@ impl NodeConfig {
                 "redis_answer_ms",
                 file.redis_answer_ms,
                 100,
-                u64::try_from(DEADLINE_MAX.as_millis()).unwrap_or(u64::MAX),
+                DEADLINE_MAX.as_millis().saturating_as::<u64>(),
             )?),
             parts_bytes_per_s: in_range(
                 "parts_bytes_per_s",
@@ -253,7 +254,7 @@ impl NodeConfig {
 /// Validates the number of entries in `redis_databases`. The keyspaces are not checked, because
 /// they may be created later.
 fn redis_databases(names: &[String]) -> Result<Vec<String>, ConfigError> {
-    let count = u64::try_from(names.len()).unwrap_or(u64::MAX);
+    let count = names.len().saturating_as::<u64>();
     in_range(
         "the number of entries in redis_databases",
         count,

@@ -3,6 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
+use az::SaturatingAs;
 use meridian_core::catalog::grant_policy::GrantPolicy;
 use meridian_core::config::{ConfigurableLimits, TimingConfig};
 use meridian_storage::RocksOptions;
@@ -384,5 +385,5 @@ impl StoreSection {
 }
 
 fn as_u64(value: usize) -> u64 {
-    u64::try_from(value).unwrap_or(u64::MAX)
+    value.saturating_as::<u64>()
 }

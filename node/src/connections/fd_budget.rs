@@ -1,6 +1,7 @@
 //! Raises the process's open file limit and determines how many file descriptors are available for
 //! connections.
 
+use az::SaturatingAs;
 use meridian_storage::RocksOptions;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
@@ -29,11 +30,10 @@ pub(crate) struct ConnectionLimits {
 /// `nodes` nodes.
 pub(crate) fn allocate(nodes: usize) -> ConnectionLimits {
     let target = reserved_fds(nodes) + CONNECTIONS_MAX;
-    let limit = raise_fd_limit(u64::try_from(target).unwrap_or(u64::MAX));
-    let limits =
-        ConnectionLimits::from_fd_limit(usize::try_from(limit).unwrap_or(usize::MAX), nodes);
+    let limit = raise_fd_limit(target.saturating_as::<u64>());
+    let limits = ConnectionLimits::from_fd_limit(limit.saturating_as::<usize>(), nodes);
     let clients = limits.clients;
-    if limit < u64::try_from(reserved_fds(nodes) + CONNECTIONS_MIN).unwrap_or(u64::MAX) {
+    if limit < (reserved_fds(nodes) + CONNECTIONS_MIN).saturating_as::<u64>() {
         tracing::warn!(
             limit,
             clients,

@@ -4,6 +4,7 @@
 use crate::service::CallContext;
 use std::time::Duration;
 
+use az::SaturatingAs;
 use futures::StreamExt as _;
 use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_core::catalog::users::{GrantScope, Permission};
@@ -150,7 +151,7 @@ async fn type_and_size(
             .map(|sibling| {
                 let extent = sibling.map.as_ref().and_then(|map| map.extent.as_ref());
                 extent.map_or(sibling.value.len(), |extent| {
-                    usize::try_from(extent.bytes).unwrap_or(usize::MAX)
+                    extent.bytes.saturating_as::<usize>()
                 })
             })
             .sum(),

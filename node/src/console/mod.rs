@@ -53,6 +53,7 @@ mod zone_link;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use az::SaturatingAs;
 use tonic::service::Routes;
 
 use crate::access::AccessLayer;
@@ -122,6 +123,6 @@ impl Console {
             0 => total,
             listed => listed,
         });
-        u32::try_from(zones).unwrap_or(u32::MAX)
+        zones.saturating_as::<u32>()
     }
 }

@@ -5,6 +5,7 @@
 
 use std::time::Instant;
 
+use az::SaturatingAs;
 use bytes::Bytes;
 use meridian_causal::{CausalContext, OpId};
 use meridian_proto::kv::v1 as kv;
@@ -27,7 +28,7 @@ pub(super) async fn resolve_conflicts(
 ) -> Result<Value, Status> {
     let keyspace = encoding::string_field(params, "keyspace");
     let items = params["items"].as_array().cloned().unwrap_or_default();
-    if items.is_empty() || items.len() > usize::try_from(PAGE_KEYS).unwrap_or(usize::MAX) {
+    if items.is_empty() || items.len() > PAGE_KEYS.saturating_as::<usize>() {
         let message = format!("a request to resolve conflicts must contain 1 to {PAGE_KEYS} keys");
         return Err(Status::invalid_argument(message));
     }

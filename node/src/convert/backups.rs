@@ -1,5 +1,6 @@
 //! Wire conversions for the pages that backups read and the versions that restores write.
 
+use az::SaturatingAs;
 use bytes::Bytes;
 use meridian_causal::{
     CausalContext, Content, FieldVersion, GroupedVersion, Hlc, Incarnation, Map, Subkey,
@@ -188,7 +189,7 @@ fn effect_from_wire(restored: pb::RestoreVersion) -> Result<Effect, ApiError> {
         }
         Some(_) | None => check_value(&version.value)?,
     }
-    let order = u16::try_from(version.written_at_order).unwrap_or(u16::MAX);
+    let order = version.written_at_order.saturating_as::<u16>();
     if version.deleted && !version.value.is_empty() {
         return Err(invalid(
             "invalid restore request: a version is marked as deleted but has a value".to_owned(),

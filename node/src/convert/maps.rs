@@ -1,5 +1,6 @@
 //! Wire conversions for maps: field changes in writes, and fields in responses.
 
+use az::SaturatingAs;
 use bytes::Bytes;
 use meridian_causal::{Content, FieldChange, FieldVersion, Map, MapChange};
 use meridian_core::Error;
@@ -62,7 +63,7 @@ pub(super) fn selection_from_wire(
     if let Some((what, found, limit)) = limits.into_iter().find(|(_, found, limit)| found > limit) {
         return Err(ApiError::from_core(Error::too_large(what, found, limit)));
     }
-    Ok(match usize::try_from(limit).unwrap_or(usize::MAX) {
+    Ok(match limit.saturating_as::<usize>() {
         0 => FieldSelection::Named(names),
         limit => FieldSelection::Page { from, limit },
     })

@@ -1,6 +1,7 @@
 //! Converts client operations, such as gets, puts and deletes, from protobuf to `meridian_core`
 //! requests. All API limits are checked here, before any work starts.
 
+use az::SaturatingAs;
 use bytes::Bytes;
 use meridian_causal::{Content, OpId};
 use meridian_core::api::map_validation::check_unreserved;
@@ -540,7 +541,7 @@ impl RequestScope<'_> {
             Ok(Kind::Zones) if level.zones == 1 => Ok(None),
             Ok(Kind::Zones) => zone_count(level.zones).map(Some),
             Ok(Kind::All) => {
-                let zones = u32::try_from(self.keyspace.policy.zones.len()).unwrap_or(u32::MAX);
+                let zones = self.keyspace.policy.zones.len().saturating_as::<u32>();
                 zone_count(zones.max(1)).map(Some)
             }
             Err(unknown) => Err(ApiError::level_unsupported(&unknown.0.to_string())),

@@ -2,6 +2,7 @@
 //! requests, and the admission messages with which nodes check the identities of each other's
 //! stores.
 
+use az::SaturatingAs;
 use meridian_causal::ZoneId;
 use meridian_core::Error;
 use meridian_core::api::message_relay::RelayedMessage;
@@ -123,8 +124,8 @@ pub(crate) fn shrink_response(
         }
         Ok(_) | Err(_) => Err(Error::TooLarge {
             what: OVERSIZED_RESPONSE.to_owned(),
-            found: u64::try_from(found).unwrap_or(u64::MAX),
-            limit: u64::try_from(limit).unwrap_or(u64::MAX),
+            found: found.saturating_as::<u64>(),
+            limit: limit.saturating_as::<u64>(),
         }),
     };
     Some(to_wire(PeerMessage::ForwardResponse {

@@ -1,6 +1,7 @@
 //! Converts the results that a core (the state machine that runs shard replicas) returns to
 //! responses of the client API.
 
+use az::SaturatingAs;
 use bytes::Bytes;
 use meridian_causal::{Dot, GroupedVersion, OpId, SiblingDedup, SiblingSet, ZoneId, context_token};
 use meridian_core::api::mirror::MirrorReadInfo;
@@ -121,7 +122,7 @@ impl RequestScope<'_> {
     /// on disk in `zones` zones.
     fn level_reached(&self, zones: usize) -> kv::WriteLevel {
         use kv::write_level::Kind;
-        let count = u32::try_from(zones).unwrap_or(u32::MAX);
+        let count = zones.saturating_as::<u32>();
         let (kind, zones) = match zones {
             0 | 1 => (Kind::Zone, 0),
             all if all >= self.keyspace.policy.zones.len() => (Kind::All, 0),

@@ -7,6 +7,7 @@
 //! key has no context, so the version vector of all writes that the replica had received is merged
 //! instead.
 
+use az::SaturatingAs;
 use bytes::Bytes;
 use meridian_causal::{CausalContext, SessionVector, VersionVector, ZoneId};
 use meridian_core::Error;
@@ -45,7 +46,7 @@ fn split_bundle(bundle: &[u8]) -> Result<Vec<&[u8]>, ApiError> {
     let mut tokens = Vec::new();
     while !rest.is_empty() {
         let (length, after) = rest.split_first_chunk::<4>().ok_or_else(truncated)?;
-        let length = usize::try_from(u32::from_be_bytes(*length)).unwrap_or(usize::MAX);
+        let length = u32::from_be_bytes(*length).saturating_as::<usize>();
         let (token, after) = after.split_at_checked(length).ok_or_else(truncated)?;
         tokens.push(token);
         rest = after;

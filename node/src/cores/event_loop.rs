@@ -17,6 +17,7 @@ use std::sync::{Arc, Weak};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use az::SaturatingAs;
 use meridian_core::api::message_relay::PeerRoutes;
 use meridian_core::api::store_validity::StoreValidity;
 use meridian_core::catalog::Catalog;
@@ -211,7 +212,7 @@ fn init_first_core(threads: &mut [CoreThread], inboxes: &[Inbox]) {
 }
 
 fn spawn(thread: CoreThread) -> Result<JoinHandle<()>, CoreStartError> {
-    let index = u32::try_from(thread.index).unwrap_or(u32::MAX);
+    let index = thread.index.saturating_as::<u32>();
     std::thread::Builder::new()
         .name(format!("core-{index}"))
         .spawn(move || thread.run())

@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use az::SaturatingAs;
 use meridian_proto::peer::v1::{Behind, Errors, Histogram, Traffic};
 
 /// The number of histogram buckets per power of two.
@@ -13,9 +14,7 @@ const SUB_BUCKETS: u32 = 4;
 const LAST_BUCKET: u32 = 32 * SUB_BUCKETS - 1;
 
 pub(crate) fn observe(histogram: &mut Histogram, latency: Duration) {
-    let us = u32::try_from(latency.as_micros())
-        .unwrap_or(u32::MAX)
-        .max(SUB_BUCKETS);
+    let us = latency.as_micros().saturating_as::<u32>().max(SUB_BUCKETS);
     let power = us.ilog2();
     add_to_bucket(
         histogram,

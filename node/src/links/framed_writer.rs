@@ -9,6 +9,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
+use az::SaturatingAs;
 use bytes::{Buf as _, BufMut as _, BytesMut};
 use meridian_proto::peer::v1::Batch;
 use meridian_tls::connect_plain;
@@ -83,8 +84,7 @@ impl FramedWriter {
         let length = batch.encoded_len();
         self.unsent.reserve(size_of::<u32>() + length);
         // The receiver rejects a length above its limit.
-        self.unsent
-            .put_u32(u32::try_from(length).unwrap_or(u32::MAX));
+        self.unsent.put_u32(length.saturating_as::<u32>());
         if let Err(error) = batch.encode(&mut self.unsent) {
             (self.failure, self.has_remainder) = (Some(error.into()), true);
         }

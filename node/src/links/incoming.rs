@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use az::SaturatingAs;
 use meridian_core::api::node_condition::NodeCondition;
 use meridian_core::catalog::feature_level::{FeatureLevel, VersionAnnouncement};
 use meridian_core::ids::NodeId;
@@ -485,7 +486,7 @@ impl Peer for PeerService {
             let welcome = Welcome {
                 protocol: PROTOCOL,
                 node: service.shared.node.0,
-                message_bytes_max: u64::try_from(LINK_MESSAGE_BYTES_MAX).unwrap_or(u64::MAX),
+                message_bytes_max: LINK_MESSAGE_BYTES_MAX.saturating_as::<u64>(),
                 wall_ms: clocks.wall_ms,
                 stamp_ms,
                 clocks: Some(clocks::to_wire(clocks)),

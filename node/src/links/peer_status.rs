@@ -6,6 +6,7 @@ use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use az::SaturatingAs;
 use futures::future::{BoxFuture, join_all};
 use meridian_causal::ZoneId;
 use meridian_core::ids::NodeId;
@@ -80,7 +81,7 @@ impl Links {
         }
         let entries = times.by_zone.iter().map(|(zone, time)| RoundTrip {
             zone: u32::from(zone.0),
-            us: u64::try_from(time.as_micros()).unwrap_or(u64::MAX),
+            us: time.as_micros().saturating_as::<u64>(),
         });
         entries.collect()
     }

@@ -4,6 +4,7 @@
 //! up to about half. The other half is for the copies that a write goes through on its way to the
 //! disk and to other nodes, the allocator's fragmentation, the code and the page cache.
 
+use az::SaturatingAs;
 use meridian_core::config::ConfigurableLimits;
 use meridian_storage::RocksOptions;
 
@@ -45,8 +46,9 @@ impl MemoryBudget {
     }
 
     fn queue_share(self, divisor: u64, unlimited: usize) -> usize {
-        let unlimited = u64::try_from(unlimited).unwrap_or(u64::MAX);
-        usize::try_from(self.share(divisor, QUEUE_BYTES_MIN, unlimited)).unwrap_or(usize::MAX)
+        let unlimited = unlimited.saturating_as::<u64>();
+        self.share(divisor, QUEUE_BYTES_MIN, unlimited)
+            .saturating_as::<usize>()
     }
 
     /// Returns the default number of core threads on a machine with `cpus` CPUs.

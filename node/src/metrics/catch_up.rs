@@ -1,5 +1,6 @@
 //! The metrics of catch-ups and of cleanup.
 
+use az::SaturatingAs;
 use meridian_core::api::request::GroupStatus;
 use meridian_proto::admin::v1::CatchUp;
 use prometheus_client::metrics::family::Family;
@@ -56,7 +57,7 @@ impl CatchUpMetrics {
     }
 
     pub(super) fn update(&self, groups: &[GroupStatus], catch_ups: &[CatchUp]) {
-        let to_i64 = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
+        let to_i64 = |number: u64| number.saturating_as::<i64>();
         let sum = |field: fn(&GroupStatus) -> u64| to_i64(groups.iter().map(field).sum());
         self.op_ids.set(sum(|group| group.op_ids));
         self.tombstones.set(sum(|group| group.backlogs.tombstones));

@@ -17,6 +17,7 @@ mod tests;
 use std::fmt;
 use std::time::{Duration, Instant};
 
+use az::SaturatingAs;
 use meridian_storage::Durability;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
@@ -476,7 +477,7 @@ impl Metrics {
     /// Records the number of siblings that a read found, and whether they conflict.
     pub(crate) fn record_read(&self, siblings: usize, in_conflict: bool) {
         self.siblings
-            .observe(f64::from(u32::try_from(siblings).unwrap_or(u32::MAX)));
+            .observe(f64::from(siblings.saturating_as::<u32>()));
         if in_conflict {
             self.conflicts_read.inc();
         }
@@ -485,8 +486,7 @@ impl Metrics {
     /// Records the duration and size of one batch that a core thread wrote to the store.
     pub(crate) fn record_write(&self, elapsed: Duration, bytes: usize, durability: Durability) {
         self.apply.observe(elapsed.as_secs_f64());
-        self.written_bytes
-            .inc_by(u64::try_from(bytes).unwrap_or(u64::MAX));
+        self.written_bytes.inc_by(bytes.saturating_as::<u64>());
         match durability {
             Durability::Synced => self.fsync.observe(elapsed.as_secs_f64()),
             Durability::Buffered => {}
@@ -495,7 +495,7 @@ impl Metrics {
 
     /// Sets the free space and the total size of the store's file system, in bytes.
     pub(crate) fn set_disk_space(&self, free: u64, total: u64) {
-        let signed = |bytes| i64::try_from(bytes).unwrap_or(i64::MAX);
+        let signed = |bytes: u64| bytes.saturating_as::<i64>();
         self.disk_free_bytes.set(signed(free));
         self.disk_size_bytes.set(signed(total));
     }
@@ -520,7 +520,7 @@ impl Metrics {
 
     fn record_dropped(&self, direction: &'static str, messages: usize) {
         let counter = self.dropped.get_or_create(&DirectionLabel { direction });
-        counter.inc_by(u64::try_from(messages).unwrap_or(u64::MAX));
+        counter.inc_by(messages.saturating_as::<u64>());
     }
 
     pub(crate) fn record_rejected_link(&self) {

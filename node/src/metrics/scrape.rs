@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use az::SaturatingAs;
 use meridian_causal::ZoneId;
 use meridian_core::api::node_condition::NodeCondition;
 use meridian_core::api::request::{GroupStatus, WitnessLogUsage, ZoneLag};
@@ -376,9 +377,9 @@ impl KeyspaceLag {
 }
 
 fn to_i64(value: u64) -> i64 {
-    i64::try_from(value).unwrap_or(i64::MAX)
+    value.saturating_as::<i64>()
 }
 
 fn usize_to_i64(value: usize) -> i64 {
-    i64::try_from(value).unwrap_or(i64::MAX)
+    value.saturating_as::<i64>()
 }

@@ -1,5 +1,6 @@
 //! The metrics of the scrub and of rebuilds.
 
+use az::SaturatingAs;
 use meridian_proto::admin::v1::ScrubStatus;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::{Registry, Unit};
@@ -48,10 +49,10 @@ impl ScrubMetrics {
 
     pub(super) fn update(&self, status: &ScrubStatus) {
         self.completed
-            .set(i64::try_from(status.completed_ms / 1000).unwrap_or(i64::MAX));
+            .set((status.completed_ms / 1000).saturating_as::<i64>());
         self.overdue.set(status.overdue.into());
         self.mismatched_shards
-            .set(i64::try_from(status.mismatches.len()).unwrap_or(i64::MAX));
+            .set(status.mismatches.len().saturating_as::<i64>());
         self.store_damaged
             .set((!status.store_damage.is_empty()).into());
         self.rebuilding.set(status.rebuilding.into());

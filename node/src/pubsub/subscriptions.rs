@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::sync::Arc;
 
+use az::SaturatingAs;
 use bytes::Bytes;
 use meridian_proto::peer::v1::{Published, SubscribedRequest, Subscription};
 
@@ -93,7 +94,7 @@ impl Subscriptions {
         };
         let to_wire = |(name, subscribers): (&Bytes, &SubscribersById)| Subscription {
             name: name.clone(),
-            subscribers: u64::try_from(subscribers.len()).unwrap_or(u64::MAX),
+            subscribers: subscribers.len().saturating_as::<u64>(),
         };
         if request.names.is_empty() {
             let selected = names

@@ -31,6 +31,7 @@ use std::sync::atomic::AtomicUsize;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use az::SaturatingAs;
 use meridian_core::CoreConfig;
 use meridian_core::catalog::Policy;
 use meridian_core::config::InjectedBugs;
@@ -178,9 +179,7 @@ pub fn run(config: NodeConfig) -> Result<(), RunError> {
 /// additional thread causes more wakeups.
 fn io_thread_count(config: &NodeConfig) -> usize {
     let cpus = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
-    let usable = config
-        .memory
-        .core_threads(u32::try_from(cpus).unwrap_or(u32::MAX));
+    let usable = config.memory.core_threads(cpus.saturating_as::<u32>());
     usize::try_from(usable.div_ceil(2)).unwrap_or(1)
 }
 

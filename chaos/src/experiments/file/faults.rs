@@ -1,6 +1,7 @@
 //! Parses the `[[fault]]` tables. Each has a start time (`at`), exactly one fault type, and a
 //! duration (`for`).
 
+use az::SaturatingAs;
 use serde::Deserialize;
 use toml::Spanned;
 
@@ -187,7 +188,7 @@ impl RawFault {
         }
         if let Some(names) = &self.restart {
             let nodes = parse_nodes("restart", names, topology)?;
-            let total_ms = u64::try_from(nodes.len()).unwrap_or(u64::MAX) * RESTART_EVERY_MS;
+            let total_ms = nodes.len().saturating_as::<u64>() * RESTART_EVERY_MS;
             kinds.push((FaultType::Restart(nodes), DurationRule::Fixed(total_ms)));
         }
         if let Some(names) = &self.lose_disk {

@@ -2,6 +2,8 @@
 //!
 //! This module has no side effects. The `live_cluster` module applies the steps to the nodes.
 
+use az::SaturatingAs;
+
 use crate::experiments::experiment::{Fault, FaultTarget, FaultType};
 use crate::experiments::file::RESTART_EVERY_MS;
 
@@ -91,7 +93,7 @@ fn flap_steps(
     begin: u64,
     end: u64,
 ) -> Vec<(u64, TimelineStep)> {
-    let interval = usize::try_from(flap_ms.max(1)).unwrap_or(usize::MAX);
+    let interval = flap_ms.max(1).saturating_as::<usize>();
     let mut steps: Vec<(u64, TimelineStep)> = (begin..end)
         .step_by(interval)
         .zip([true, false].into_iter().cycle())

@@ -31,6 +31,7 @@ mod zone_links;
 
 use std::time::Duration;
 
+use az::SaturatingAs;
 use meridian_client::proto::admin::v1 as admin;
 use meridian_client::{Client, ReadLevel, WriteOptions};
 use meridian_core::catalog::Mode;
@@ -168,7 +169,7 @@ impl RealTrial<'_> {
         let end = start + Duration::from_millis(self.experiment.length_ms);
         let mut steps = steps.into_iter().peekable();
         loop {
-            let now_ms = u64::try_from(start.elapsed().as_millis()).unwrap_or(u64::MAX);
+            let now_ms = start.elapsed().as_millis().saturating_as::<u64>();
             if let Some((_, step)) = steps.next_if(|(at, _)| *at <= now_ms) {
                 Box::pin(cluster.apply_step(step)).await?;
                 if std::mem::take(&mut is_first_step) {

@@ -1,5 +1,6 @@
 //! Translates an experiment's faults into the simulator's scripted faults.
 
+use az::SaturatingAs;
 use meridian_causal::ZoneId;
 use meridian_core::api::node_condition::NodeCondition;
 use meridian_core::api::request::AlterAction;
@@ -121,7 +122,7 @@ fn script_flapping(
     for_ns: u64,
 ) -> Vec<(u64, ScriptedFault)> {
     let flap_ns = flap_ns.max(MS);
-    let cycle_ns = usize::try_from(flap_ns * 2).unwrap_or(usize::MAX);
+    let cycle_ns = (flap_ns * 2).saturating_as::<usize>();
     let cuts = (0..for_ns).step_by(cycle_ns).map(|offset| {
         let cut = FaultAction::Partition {
             links: links.to_vec(),

@@ -31,6 +31,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
+use az::SaturatingAs;
 use clap::Args;
 use meridian_client::proto::admin::v1 as admin;
 use meridian_client::proto::routing::shard_of;
@@ -203,7 +204,7 @@ async fn wait_for_home_leaders(zones: &ThreeZoneCluster, shards: u32) -> Result<
             let keyspace_leaders = leaders.filter(|leader| leader.keyspace == KEYSPACE);
             let at_home =
                 keyspace_leaders.filter(|leader| home.iter().any(|node| node.name == leader.node));
-            at_home.count() == usize::try_from(shards).unwrap_or(usize::MAX)
+            at_home.count() == shards.saturating_as::<usize>()
         });
         if at_home {
             return Ok(());

@@ -24,6 +24,8 @@
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 
+use az::SaturatingAs;
+
 /// The inode number of a file or directory.
 pub type Inode = u64;
 /// The inode number of the root directory.
@@ -273,9 +275,7 @@ impl InMemoryDisk {
     pub fn read(&self, inode: Inode, offset: u64, len: usize) -> Result<&[u8], DiskError> {
         match self.nodes.get(&inode) {
             Some(InodeData::File { bytes, undo: _ }) => {
-                let begin = usize::try_from(offset)
-                    .unwrap_or(usize::MAX)
-                    .min(bytes.len());
+                let begin = offset.saturating_as::<usize>().min(bytes.len());
                 let end = begin.saturating_add(len).min(bytes.len());
                 Ok(bytes.get(begin..end).unwrap_or_default())
             }
@@ -477,7 +477,7 @@ fn set_entry(
 }
 
 fn to_usize(bytes: u64) -> usize {
-    usize::try_from(bytes).unwrap_or(usize::MAX)
+    bytes.saturating_as::<usize>()
 }
 
 #[cfg(test)]

@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, UNIX_EPOCH};
 
+use az::SaturatingAs;
 use fuser::{
     BackgroundSession, BsdFileFlags, Config, Errno, FileAttr, FileHandle, FileType, Filesystem,
     FopenFlags, Generation, INodeNo, LockOwner, MountOption, OpenFlags, RenameFlags, ReplyAttr,
@@ -294,7 +295,7 @@ impl Filesystem for FuseAdapter {
     ) {
         match self
             .disk()
-            .read(ino.0, offset, usize::try_from(size).unwrap_or(usize::MAX))
+            .read(ino.0, offset, size.saturating_as::<usize>())
         {
             Ok(bytes) => reply.data(bytes),
             Err(error) => reply.error(errno(error)),
@@ -314,7 +315,7 @@ impl Filesystem for FuseAdapter {
         reply: ReplyWrite,
     ) {
         match self.disk().write(ino.0, offset, data) {
-            Ok(()) => reply.written(u32::try_from(data.len()).unwrap_or(u32::MAX)),
+            Ok(()) => reply.written(data.len().saturating_as::<u32>()),
             Err(error) => reply.error(errno(error)),
         }
     }
@@ -365,7 +366,7 @@ impl Filesystem for FuseAdapter {
             Ok(entries) => entries,
             Err(error) => return reply.error(errno(error)),
         };
-        let skip = usize::try_from(offset).unwrap_or(usize::MAX);
+        let skip = offset.saturating_as::<usize>();
         for (next, (name, found)) in (1..).zip(entries).skip(skip) {
             let kind = if found.is_dir {
                 FileType::Directory

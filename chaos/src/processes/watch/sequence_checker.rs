@@ -8,6 +8,8 @@
 
 use std::collections::BTreeMap;
 
+use az::SaturatingAs;
+
 /// How far the writer and the watcher have got in one key's sequence of values 1, 2, ….
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct KeySequence {
@@ -59,7 +61,7 @@ impl SequenceChecker {
     pub(super) fn write_counts(&self) -> (u64, u64) {
         let acknowledged = self.keys.values().map(|state| state.acknowledged).sum();
         let unknown = self.keys.values().filter(|state| state.unknown).count();
-        (acknowledged, u64::try_from(unknown).unwrap_or(u64::MAX))
+        (acknowledged, unknown.saturating_as::<u64>())
     }
 
     /// Returns a message for each key with an acknowledged write that the watcher has not received.

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
+use az::SaturatingAs;
 use meridian_client::{Client, Effect, WriteOptions};
 
 /// The number of keys that each writer cycles through.
@@ -35,7 +36,7 @@ pub(super) type FinalKeyState = (String, u64, bool);
 impl WriterProgress {
     pub(super) fn new(changes: u64) -> Arc<Self> {
         Arc::new(Self {
-            remaining: AtomicI64::new(i64::try_from(changes).unwrap_or(i64::MAX)),
+            remaining: AtomicI64::new(changes.saturating_as::<i64>()),
             acknowledged: AtomicU64::new(0),
         })
     }

@@ -18,6 +18,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use az::SaturatingAs;
 use bytes::Bytes;
 use meridian_core::Error;
 use meridian_core::api::backup::{
@@ -253,7 +254,7 @@ impl BackupClient {
             | (BackupStep::Close, Response::ViewClosed) => None,
             (BackupStep::Open, Response::ViewOpened(view)) => {
                 self.opened_ns.1 = now;
-                self.shards = u16::try_from(view.pins.len()).unwrap_or(u16::MAX);
+                self.shards = view.pins.len().saturating_as::<u16>();
                 self.view = Some(view);
                 self.view_shards.clear();
                 self.changes.clear();

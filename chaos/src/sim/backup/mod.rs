@@ -13,6 +13,7 @@ pub mod restore;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use az::SaturatingAs;
 use bytes::Bytes;
 use meridian_causal::SiblingSet;
 use meridian_core::api::backup::{ChangedKey, LogPosition};
@@ -86,7 +87,7 @@ impl CompletedBackup {
     /// Returns the backed-up versions of `key`, or an empty set if the backup does not contain the
     /// key.
     pub fn get(&self, key: &Bytes) -> SiblingSet {
-        let shard_count = u16::try_from(self.shards.len()).unwrap_or(u16::MAX);
+        let shard_count = self.shards.len().saturating_as::<u16>();
         let shard = self.shards.get(&shard_of(key, shard_count));
         let found = shard.and_then(|shard| {
             let index = shard

@@ -7,6 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use az::SaturatingAs;
 use bytes::Bytes;
 use meridian_causal::{
     CausalContext, Content, GroupedVersion, Hlc, Incarnation, SiblingSet, Subkey, SubkeyKind,
@@ -184,7 +185,7 @@ impl RestoreClient {
         Self {
             policy: Policy { epoch: 0, ..policy },
             conflicts,
-            shards: u16::try_from(backup.shards.len()).unwrap_or(u16::MAX),
+            shards: backup.shards.len().saturating_as::<u16>(),
             streams: split_into_streams(backup, nonce),
             op_floor_ms,
             keyspace: None,
@@ -240,7 +241,7 @@ impl RestoreClient {
 
     fn received_by(&self, zone: ZoneId, stream: usize) -> usize {
         let received = self.received.get(&(zone, stream)).copied();
-        usize::try_from(received.unwrap_or(0)).unwrap_or(usize::MAX)
+        received.unwrap_or(0).saturating_as::<usize>()
     }
 
     /// Returns the zones to send the backed-up versions to: every zone of an `async` keyspace, or
@@ -306,9 +307,7 @@ impl RestoreClient {
             keyspace: self.keyspace?,
             shard: stream.shard,
             incarnation: stream.incarnation,
-            first: u64::try_from(received)
-                .unwrap_or(u64::MAX)
-                .saturating_add(1),
+            first: received.saturating_as::<u64>().saturating_add(1),
             effects: next.cloned().collect(),
             op_floor_ms: self.op_floor_ms,
         })

@@ -1,5 +1,6 @@
 //! The checks of a catch-up run. They read the replicas' stores, and the mirrors as a client would.
 
+use az::SaturatingAs;
 use meridian_core::api::request::{ReadLevel, ReadResult, Response};
 use meridian_core::catalog::{Keyspace, Mode};
 use meridian_core::shard::load_meta;
@@ -52,7 +53,7 @@ impl CatchUpRun {
 
     /// Checks that every copy has the last acknowledged write of every key.
     pub(super) fn check_converged(&mut self) -> CheckerResult {
-        let count = usize::try_from(self.plan.keys).unwrap_or(usize::MAX);
+        let count = self.plan.keys.saturating_as::<usize>();
         let last: Vec<Overwrite> = self
             .writer
             .acked

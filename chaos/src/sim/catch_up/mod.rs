@@ -10,6 +10,7 @@ mod writer;
 
 use std::ops::Range;
 
+use az::SaturatingAs;
 use meridian_core::api::inputs_outputs::OperatorNotice;
 use meridian_core::catalog::Mode;
 use meridian_core::ids::KeyspaceId;
@@ -212,7 +213,7 @@ impl CatchUpRun {
                 .sum()
         };
         RunStats {
-            ok: u64::try_from(self.writer.acked.len()).unwrap_or(u64::MAX),
+            ok: self.writer.acked.len().saturating_as::<u64>(),
             info: self.writer.unacked,
             snapshots: count(|notice| matches!(notice, OperatorNotice::SnapshotInstalled { .. })),
             anti_entropy_rounds: count(|notice| {

@@ -5,6 +5,7 @@
 //! guaranteed within a zone. Most workloads use only a few keys, so that transactions conflict. The
 //! list workload switches to new keys every few seconds, so that the lists stay short.
 
+use az::SaturatingAs;
 use bytes::Bytes;
 use meridian_core::catalog::shard_of;
 use meridian_core::ids::ShardId;
@@ -336,7 +337,7 @@ fn draw_steps(
 }
 
 fn to_signed(value: u64) -> i64 {
-    i64::try_from(value).unwrap_or(i64::MAX)
+    value.saturating_as::<i64>()
 }
 
 /// Returns the key of a list in the list-append workload.

@@ -8,6 +8,7 @@
 //!
 //! The `execution` module decides which stamps are compared.
 
+use az::SaturatingAs;
 use meridian_causal::{Incarnation, ZoneId};
 use meridian_core::api::request::{Query, Request, ShardRequest};
 use meridian_core::api::transaction::{KeyChangeIndex, TransactionComparison};
@@ -91,7 +92,7 @@ impl ShardLogIds {
     }
 
     fn unmask_compare(&self, compare: &mut TransactionComparison) {
-        let shards = u16::try_from(self.0.len()).unwrap_or(u16::MAX);
+        let shards = self.0.len().saturating_as::<u16>();
         match compare {
             TransactionComparison::Unchanged { key, stamp } => {
                 *stamp = self.mask_key(program::shard(key, shards.max(1)), *stamp);

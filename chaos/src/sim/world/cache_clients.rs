@@ -3,6 +3,7 @@
 //! Each client alternates between polling for invalidations and scanning all keys of its shard.
 //! `checkers::caches` checks that every change is covered by an invalidation.
 
+use az::SaturatingAs;
 use bytes::Bytes;
 use meridian_core::api::cache_invalidation::{ChangePosition, InvalidationQuery};
 use meridian_core::api::request::{
@@ -155,7 +156,7 @@ impl World {
 
     /// Handles the result of a caching client's request; `None` means a timeout.
     pub(super) fn on_cache_result(&mut self, id: u64, result: Option<Result<Response, Error>>) {
-        let index = usize::try_from(split_attempt_id(id).1 >> 24).unwrap_or(usize::MAX);
+        let index = (split_attempt_id(id).1 >> 24).saturating_as::<usize>();
         let latest_ms = self.latest_clock_ms();
         let cache = self.caches.clients.get_mut(index);
         let Some(cache) = cache.filter(|cache| cache.pending == Some(id)) else {

@@ -11,6 +11,7 @@
 //! A response is rarely lost just before an alter or a split finishes. The clients of collections
 //! therefore resend their last write after each switchover, and `checkers::results` checks its result.
 
+use az::SaturatingAs;
 use bytes::Bytes;
 use meridian_causal::{Content, OpId};
 use meridian_core::api::request::{KeyspaceChange, Request, Response, Write};
@@ -440,7 +441,7 @@ impl World {
     /// Handles the result of a counter client's request; `None` means a timeout.
     pub(super) fn on_counter_result(&mut self, id: u64, result: Option<Result<Response, Error>>) {
         let now = self.queue.now();
-        let index = usize::try_from(id >> 24 & 0xff).unwrap_or(usize::MAX);
+        let index = (id >> 24 & 0xff).saturating_as::<usize>();
         if matches!(&result, Some(Ok(Response::Written(receipt))) if receipt.repeated)
             && let Some(client) = self.counters.clients.get(index)
             && let Some(write) = client

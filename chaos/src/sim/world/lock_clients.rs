@@ -4,6 +4,7 @@
 //! Each client decides whether it still holds a lock by the same rule as the client library.
 //! `checkers::locks` checks the results.
 
+use az::SaturatingAs;
 use bytes::Bytes;
 use meridian_causal::OpId;
 use meridian_core::api::lease::{LeaseAcquire, LeaseGrant, LeaseRef};
@@ -264,7 +265,7 @@ impl World {
     /// lock client.
     pub(super) fn record_lock_target(&mut self, id: u64, keyspace: &Keyspace, zone: usize) -> bool {
         let is_lock_request = id >> 32 == LOCKS;
-        let index = usize::try_from(id >> 24 & 0xff).unwrap_or(usize::MAX);
+        let index = (id >> 24 & 0xff).saturating_as::<usize>();
         let client = self
             .locks
             .clients
@@ -300,7 +301,7 @@ impl World {
     /// Handles the result of a lock client's request; `None` means a timeout.
     pub(super) fn on_lock_result(&mut self, id: u64, result: Option<Result<Response, Error>>) {
         let now = self.queue.now();
-        let index = usize::try_from(id >> 24 & 0xff).unwrap_or(usize::MAX);
+        let index = (id >> 24 & 0xff).saturating_as::<usize>();
         let client = self.locks.clients.get_mut(index);
         let pending =
             client.and_then(|client| client.pending.take_if(|(pending_id, ..)| *pending_id == id));

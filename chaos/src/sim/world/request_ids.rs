@@ -1,6 +1,8 @@
 //! The layout of request ids. The upper 32 bits identify the sender: they are either a client's
 //! index or one of the constants below.
 
+use az::SaturatingAs;
+
 /// Sender id of the simulator's own requests, which check that the cluster has recovered.
 pub(super) const WORLD_CLIENT: u64 = 0xffff;
 /// Sender id of the operator, which alters keyspaces and changes the membership.
@@ -32,7 +34,7 @@ pub(super) fn attempt_id(client: usize, attempt: u32) -> u64 {
 
 /// Splits a request id into the client index and the attempt number.
 pub(super) fn split_attempt_id(id: u64) -> (usize, u32) {
-    let client = usize::try_from(id >> 32).unwrap_or(usize::MAX);
+    let client = (id >> 32).saturating_as::<usize>();
     (client, u32::try_from(id & 0xffff_ffff).unwrap_or(0))
 }
 

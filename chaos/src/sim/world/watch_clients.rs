@@ -5,6 +5,7 @@
 //! node of the zone, so consecutive pages come from different replicas. `checkers::watches` checks
 //! the pages.
 
+use az::SaturatingAs;
 use bytes::Bytes;
 use meridian_core::api::request::{Query, Read, ReadLevel, ReadResult, Request, Response};
 use meridian_core::api::watch::{
@@ -181,7 +182,7 @@ impl World {
 
     /// Handles the result of a watcher's request; `None` means a timeout.
     pub(super) fn on_watch_result(&mut self, id: u64, result: Option<Result<Response, Error>>) {
-        let index = usize::try_from(split_attempt_id(id).1 >> 24).unwrap_or(usize::MAX);
+        let index = (split_attempt_id(id).1 >> 24).saturating_as::<usize>();
         let Some(watcher) = self.watchers.clients.get_mut(index) else {
             return;
         };

@@ -6,6 +6,7 @@
 //! completely copied from it, but never uses them as they are. Otherwise, one shard could contain a
 //! write while another is missing the write that caused it.
 
+use az::SaturatingAs;
 use futures::{StreamExt as _, stream};
 use indicatif::ProgressBar;
 use meridian_backup::{BackupId, ShardManifest};
@@ -57,7 +58,7 @@ impl CutCopier<'_> {
             let view = self.client.view().await?;
             let end_ms = self.client.time_ms().await?;
             let shards = self.current_shard_count().await?;
-            bases.resize(usize::try_from(shards).unwrap_or(usize::MAX), None);
+            bases.resize(shards.saturating_as::<usize>(), None);
             // Only a shard that an earlier attempt has extended can be out of room here.
             for base in &mut bases {
                 base.take_if(|base| base.first_layer_to_merge(LAYERS_PER_INCREMENT).is_some());

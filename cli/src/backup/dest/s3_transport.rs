@@ -8,6 +8,7 @@ use std::error::Error as StdError;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use az::SaturatingAs;
 use bytes::BytesMut;
 use futures::StreamExt as _;
 use object_store::ClientOptions;
@@ -130,7 +131,7 @@ impl HttpService for S3Transport {
             let name = HeaderName::from_static("content-md5");
             request.headers_mut().insert(name, checksum);
         }
-        let length = u64::try_from(request.body().content_length()).unwrap_or(u64::MAX);
+        let length = request.body().content_length().saturating_as::<u64>();
         let timeout = IDLE_TIMEOUT + Duration::from_secs(length / BYTES_PER_SEC_MIN);
         let response = tokio::time::timeout(timeout, self.client.call(request));
         let response = response

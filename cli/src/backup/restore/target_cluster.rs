@@ -5,6 +5,7 @@
 
 use std::time::{Duration, Instant};
 
+use az::SaturatingAs;
 use meridian_client::proto::admin::v1 as wire;
 use meridian_client::{Client, Error, NodeAdmin, reason};
 
@@ -83,7 +84,7 @@ impl TargetCluster {
             name: plan.name.clone(),
             // Use the same number of shards, so that each shard of the backup maps to one shard of
             // the keyspace.
-            shards: u32::try_from(plan.from.shards.len()).unwrap_or(u32::MAX),
+            shards: plan.from.shards.len().saturating_as::<u32>(),
             policy: Some(plan.policy.clone()),
         };
         let call = |node: NodeAdmin| {

@@ -3,6 +3,7 @@
 
 use std::time::{Duration, Instant};
 
+use az::SaturatingAs;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use meridian_client::Admin;
 use meridian_client::proto::admin::v1 as wire;
@@ -154,7 +155,7 @@ pub(in crate::commands) async fn prepare_restart(
             .filter(|keyspace| keyspace.mode == "sync");
         let sync: Vec<&str> = sync.map(|keyspace| keyspace.name.as_str()).collect();
         let blockers = health.restart_blockers(&node.zone, name, &sync);
-        (u32::try_from(blockers.len()).unwrap_or(u32::MAX), blockers)
+        (blockers.len().saturating_as::<u32>(), blockers)
     };
     wait_for(app, admin, wait, blockers).await?;
     let deadline = Instant::now() + wait;

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use az::SaturatingAs;
 use meridian_client::Admin;
 use meridian_client::proto::admin::v1 as wire;
 use serde_json::{Value, json};
@@ -14,7 +15,10 @@ use crate::human_format;
 
 /// Converts to milliseconds, rounding up, because 0 has a meaning of its own in both requests.
 fn to_ms(duration: Duration) -> u64 {
-    u64::try_from(duration.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX)
+    duration
+        .as_nanos()
+        .div_ceil(1_000_000)
+        .saturating_as::<u64>()
 }
 
 /// Starts a maintenance hold of the given duration, or ends the node's hold.

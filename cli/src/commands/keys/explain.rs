@@ -1,5 +1,6 @@
 //! `kv explain`: prints every version of one key and the zones that store each version.
 
+use az::SaturatingAs;
 use meridian_client::proto::admin::v1 as wire;
 use meridian_client::{Entry, ReadLevel, ReadOptions};
 
@@ -30,7 +31,7 @@ async fn read_all_versions(app: &mut App<'_>, key: &KeyArgs) -> Result<Entry, Fa
     let admin = client.admin();
     let topology =
         admin.any_node(|node| async move { node.topology(wire::TopologyRequest {}).await });
-    let zones = u32::try_from(topology.await?.zones.len()).unwrap_or(u32::MAX);
+    let zones = topology.await?.zones.len().saturating_as::<u32>();
     for count in (1..=zones).rev() {
         let options = ReadOptions {
             level: ReadLevel::Zones(count),

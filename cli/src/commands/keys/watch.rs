@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use az::SaturatingAs;
 use meridian_client::{
     Error, ErrorKind, Revision, Watch, WatchBatch, WatchEvent, WatchKeys, WatchQuery,
 };
@@ -111,7 +112,7 @@ impl WatchPrinter {
             let revision = batch.revision.to_string();
             lines = format!("{}\n", json!({"watching": true, "revision": revision}));
         }
-        let limit = usize::try_from(self.remaining).unwrap_or(usize::MAX);
+        let limit = self.remaining.saturating_as::<usize>();
         let (printed, rest) = batch.events.split_at(batch.events.len().min(limit));
         for event in printed {
             lines.push_str(&format_event(event, out));

@@ -15,6 +15,7 @@ mod tls_warnings;
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use az::SaturatingAs;
 use meridian_client::proto::admin::v1 as wire;
 use meridian_client::{Error, Health, NodeAdmin};
 use meridian_health_summary::{CatchUpSummary, HealthSummary, access_mismatches};
@@ -322,7 +323,7 @@ fn node_row(
 /// Converts a byte count for display. The result is rounded down to whole KiB, so that sizes of 4
 /// GiB and more convert without a visible loss of precision.
 fn bytes_as_f64(bytes: u64) -> f64 {
-    let kib = u32::try_from(bytes / 1024).unwrap_or(u32::MAX);
+    let kib = (bytes / 1024).saturating_as::<u32>();
     f64::from(kib) * 1024.0
 }
 

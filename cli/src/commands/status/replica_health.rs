@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use az::SaturatingAs;
 use meridian_client::proto::admin::v1 as wire;
 use meridian_client::{Admin, Error, NodeAdmin};
 use meridian_health_summary::CatchUpSummary;
@@ -152,7 +153,7 @@ impl ReplicaHealth {
     /// and nodes that are unresponsive, have not joined or have outdated cluster metadata.
     pub(in crate::commands) fn problem_count(&self) -> u32 {
         let nodes = self.unresponsive.len() + self.not_joined.len() + self.outdated.len();
-        let nodes = u32::try_from(nodes).unwrap_or(u32::MAX);
+        let nodes = nodes.saturating_as::<u32>();
         let missing: u32 = self.missing.values().sum();
         missing
             .saturating_add(self.leaderless)

@@ -2,6 +2,7 @@
 
 use std::io;
 
+use az::SaturatingAs;
 use bytes::Bytes;
 use meridian_client::collections::{CollectionType, Member};
 
@@ -140,7 +141,7 @@ impl PartSplitter {
     fn record(&mut self, mut chunk: Vec<Element>) -> Record {
         self.template.part += u32::from(self.redis_type != RedisType::String);
         let (mut record, index) = (self.template.clone(), self.index);
-        self.index = index.saturating_add(u32::try_from(chunk.len()).unwrap_or(u32::MAX));
+        self.index = index.saturating_add(chunk.len().saturating_as::<u32>());
         let collection = match self.redis_type {
             RedisType::String => {
                 record.value = chunk

@@ -11,6 +11,7 @@ use std::sync::Mutex;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
 use std::time::Duration;
 
+use az::SaturatingAs;
 use bytes::Bytes;
 
 pub(super) type ByteReader = Box<dyn Read + Send>;
@@ -104,7 +105,7 @@ impl RawInput {
     pub(super) fn available_bytes(&self) -> u64 {
         match self {
             Self::File(path) => std::fs::metadata(path).map_or(0, |file| file.len()),
-            Self::Stream { buffered, .. } => u64::try_from(buffered.len()).unwrap_or(u64::MAX),
+            Self::Stream { buffered, .. } => buffered.len().saturating_as::<u64>(),
         }
     }
 }

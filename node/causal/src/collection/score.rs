@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 
+use az::SaturatingAs;
 use bytes::{Buf as _, BufMut as _, Bytes};
 use serde::{Deserialize, Serialize};
 
@@ -133,7 +134,7 @@ impl ScoreState {
     }
 
     pub(super) fn encode(&self) -> Vec<u8> {
-        let count = u8::try_from(self.totals.len()).unwrap_or(u8::MAX);
+        let count = self.totals.len().saturating_as::<u8>();
         let mut out = vec![FORMAT, count];
         out.put_u64(self.score.0);
         out.put_u64(self.origin);

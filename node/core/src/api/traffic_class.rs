@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use az::SaturatingAs;
 use raft::eraftpb::{Message, MessageType};
 
 use crate::api::internal_requests::InternalResponse;
@@ -187,7 +188,7 @@ impl TrafficClassifier {
 
     /// Charges a message to the urgent class's budget, and returns whether it fits.
     fn spend_budget(&mut self, now_ns: u64, bytes: usize) -> bool {
-        let bytes = u64::try_from(bytes).unwrap_or(u64::MAX);
+        let bytes = bytes.saturating_as::<u64>();
         let spent = self.budget_full_ns.saturating_sub(now_ns) / NS_PER_BUDGET_BYTE;
         let fits =
             bytes.saturating_mul(BUDGET_RESERVE_FACTOR) <= BUDGET_BYTES.saturating_sub(spent);

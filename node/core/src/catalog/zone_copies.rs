@@ -11,6 +11,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use az::SaturatingAs;
 use meridian_causal::ZoneId;
 use serde::{Deserialize, Serialize};
 
@@ -185,7 +186,7 @@ impl RetainedShard {
 impl FallbackSource {
     /// Returns the shard of this copy that has the keys of `shard`, which may result from a split.
     fn parent_of(&self, shard: ShardId) -> ShardId {
-        let parents = u16::try_from(self.shards.len()).unwrap_or(u16::MAX);
+        let parents = self.shards.len().saturating_as::<u16>();
         ShardId(shard.0.checked_rem(parents).unwrap_or(0))
     }
 

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
+use az::SaturatingAs;
 use bytes::Bytes;
 use meridian_causal::{CollectionKind, Dot, FieldChange, Hlc, Incarnation, StoredMember};
 
@@ -170,7 +171,7 @@ impl<S: MemberSource> Draft<S> {
         keys.retain(|key| !self.removed.contains(key));
         keys.extend(self.added.range(start..).cloned());
         keys.sort();
-        let skipped = usize::try_from(ranks.start.saturating_sub(offset)).unwrap_or(usize::MAX);
+        let skipped = ranks.start.saturating_sub(offset).saturating_as::<usize>();
         Ok(keys.into_iter().skip(skipped).take(count).collect())
     }
 
@@ -273,7 +274,10 @@ impl<S: MemberSource> Draft<S> {
 }
 
 pub(super) fn rank_count(ranks: &Range<u64>) -> usize {
-    usize::try_from(ranks.end.saturating_sub(ranks.start)).unwrap_or(usize::MAX)
+    ranks
+        .end
+        .saturating_sub(ranks.start)
+        .saturating_as::<usize>()
 }
 
 pub(super) fn missing_member() -> Error {
@@ -284,7 +288,7 @@ pub(super) fn missing_member() -> Error {
 
 /// Fails if one write cannot change this many members.
 pub(super) fn check_changed(count: u64) -> Result<(), Error> {
-    let count = usize::try_from(count).unwrap_or(usize::MAX);
+    let count = count.saturating_as::<usize>();
     if count > MAP_UPDATE_FIELDS_MAX {
         return Err(Error::too_large(
             "the number of members that one write changes",

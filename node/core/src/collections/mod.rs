@@ -21,6 +21,7 @@ mod sorted_sets;
 mod source;
 mod validation;
 
+use az::SaturatingAs;
 use meridian_causal::{MemberAction, MemberFailure, MemberOp, MemberResult, SiblingSet};
 
 pub use draft::{Draft, Writer};
@@ -100,7 +101,7 @@ pub fn results_of_read(set: &SiblingSet, ops: &[MemberOp]) -> Result<Vec<MemberR
         Some(map) => match map.extent() {
             Some(extent) if extent.results.len() == ops.len() => return Ok(extent.results.clone()),
             Some(extent) => {
-                let found = usize::try_from(extent.fields).unwrap_or(usize::MAX);
+                let found = extent.fields.saturating_as::<usize>();
                 return Err(Error::too_large(
                     "the number of members that must be read as a whole",
                     found,

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use az::SaturatingAs;
 use bytes::Bytes;
 use meridian_causal::{
     AddCondition, CollectionKind, Member, MemberResult, ScoreState, StoredMember, member_suffix,
@@ -92,12 +93,7 @@ impl<S: MemberSource> Draft<S> {
             return self.members(0..size);
         }
         // Each pick is a search of the index, which costs more than a member of a range.
-        self.charge(
-            usize::try_from(count)
-                .unwrap_or(usize::MAX)
-                .saturating_mul(7),
-            0,
-        )?;
+        self.charge(count.saturating_as::<usize>().saturating_mul(7), 0)?;
         let mut random = blake3::Hasher::new()
             .update(&seed.to_be_bytes())
             .finalize_xof();

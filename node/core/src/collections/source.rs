@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use az::SaturatingAs;
 use bytes::Bytes;
 use meridian_causal::{CollectionKind, Map, StoredMember};
 
@@ -54,8 +55,7 @@ impl MemberSource for MemoryMembers {
     }
 
     fn sort_keys(&self, first: u64, count: u64) -> Result<Vec<Bytes>, Error> {
-        let [first, count] =
-            [first, count].map(|number| usize::try_from(number).unwrap_or(usize::MAX));
+        let [first, count] = [first, count].map(SaturatingAs::saturating_as::<usize>);
         Ok(self
             .sort_keys
             .iter()

@@ -10,6 +10,8 @@
 //!
 //! Invariant: a reason that rejects linearizable reads also rejects new writes.
 
+use az::SaturatingAs;
+
 use super::Group;
 use crate::consensus::witness::lagging_data_zones;
 use crate::error::Error;
@@ -183,7 +185,7 @@ impl NodeContext {
         let reachable = zones.iter().filter(|zone| !missing.contains(zone));
         Error::ZonesShort {
             zones: reachable.copied().collect(),
-            need: u16::try_from(zones.len()).unwrap_or(u16::MAX),
+            need: zones.len().saturating_as::<u16>(),
         }
     }
 }

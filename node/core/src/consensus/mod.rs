@@ -74,6 +74,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use applied_index_history::AppliedIndexHistory;
+use az::SaturatingAs;
 use commit_notify::NotifiedCommits;
 use conf_change::barrier::ConfChangeBarrier;
 use fast_path::state::FastPathState;
@@ -205,7 +206,7 @@ fn raft_config(id: GroupId, replica: ReplicaId, applied: u64, config: &CoreConfi
         election_tick: config.timing.election_ticks.saturating_mul(factor),
         heartbeat_tick: config.timing.heartbeat_ticks.saturating_mul(factor),
         applied,
-        max_size_per_msg: u64::try_from(ENTRY_BYTES_MAX).unwrap_or(u64::MAX),
+        max_size_per_msg: ENTRY_BYTES_MAX.saturating_as::<u64>(),
         max_inflight_msgs: APPENDS_IN_FLIGHT_MAX,
         check_quorum: true,
         pre_vote: true,

@@ -20,6 +20,7 @@
 //!
 //! Invariant: an entry without a stored record is applied in the turn that appends it.
 
+use az::SaturatingAs;
 use raft::eraftpb::{Entry, EntryType};
 
 use super::{Group, StateMachine};
@@ -54,7 +55,7 @@ impl Group {
     /// log too.
     pub(super) fn can_propose_unlogged(&self) -> bool {
         let last = self.log().last_entry_index();
-        let unlogged = u64::try_from(self.unlogged_commands.len()).unwrap_or(u64::MAX);
+        let unlogged = self.unlogged_commands.len().saturating_as::<u64>();
         let can_apply = self.can_apply();
         can_apply
             && self.is_only_member()

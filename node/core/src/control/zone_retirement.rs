@@ -20,6 +20,7 @@
 
 use std::collections::BTreeSet;
 
+use az::SaturatingAs;
 use meridian_causal::ZoneId;
 
 use super::nodes::update_control_voters;
@@ -213,7 +214,7 @@ pub(super) fn remove_zone_nodes(catalog: &mut Catalog, zone: ZoneId) {
 pub(super) fn remove_zone_from_policy(keyspace: &mut Keyspace, zone: ZoneId) {
     let policy = &mut keyspace.policy;
     policy.zones.retain(|other| *other != zone);
-    let remaining = u16::try_from(policy.zones.len()).unwrap_or(u16::MAX);
+    let remaining = policy.zones.len().saturating_as::<u16>();
     if let DefaultReadLevel::Zones { count } = &mut policy.read_level {
         *count = remaining.min(*count);
     }

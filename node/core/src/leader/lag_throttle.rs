@@ -21,6 +21,8 @@
 
 use std::collections::VecDeque;
 
+use az::SaturatingAs;
+
 use super::zone_progress::ZoneReplicationProgress;
 use crate::api::request::Request;
 use crate::api::request_origin::RequestOrigin;
@@ -149,7 +151,7 @@ impl LagThrottle {
         tracker: &mut RequestTracker,
     ) -> VecDeque<(RoutedRequest, Request)> {
         let allowed = match self.breach_ms {
-            Some(_) => usize::try_from(self.half_credits / 2).unwrap_or(usize::MAX),
+            Some(_) => (self.half_credits / 2).saturating_as::<usize>(),
             None => self.queue.len(),
         };
         self.half_credits %= 2;

@@ -15,6 +15,7 @@
 //! the last second or two, or from before all other nodes restarted. A store that the cluster has
 //! replaced is handled by `store_validity`.
 
+use az::SaturatingAs;
 use bytes::Bytes;
 
 use crate::api::inputs_outputs::OperatorNotice;
@@ -35,7 +36,7 @@ const ROLLBACK_LOGGED_MS: u64 = 10_000;
 /// is sent, if it has changed, to `peer_count` peers. It is half a second, and longer in large
 /// clusters, where each node sends to many peers.
 pub(super) fn progress_interval_ms(peer_count: usize) -> u64 {
-    let peer_count = u64::try_from(peer_count).unwrap_or(u64::MAX);
+    let peer_count = peer_count.saturating_as::<u64>();
     peer_count.saturating_mul(50).clamp(500, 2_000)
 }
 

@@ -9,6 +9,7 @@
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
+use az::SaturatingAs;
 use bytes::Bytes;
 use meridian_causal::Incarnation;
 use meridian_storage::{Batch, Op};
@@ -135,5 +136,5 @@ impl ChangedKeys {
 }
 
 fn listed_bytes(key: &[u8]) -> u64 {
-    KEY_OVERHEAD_BYTES.saturating_add(u64::try_from(key.len()).unwrap_or(u64::MAX))
+    KEY_OVERHEAD_BYTES.saturating_add(key.len().saturating_as::<u64>())
 }

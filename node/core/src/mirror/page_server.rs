@@ -7,6 +7,7 @@
 
 use std::ops::ControlFlow;
 
+use az::SaturatingAs;
 use bytes::Bytes;
 use meridian_causal::Incarnation;
 use meridian_storage::Read;
@@ -151,7 +152,7 @@ impl ChangedPage {
     /// Returns the start of the next page, and the progress of the copy.
     fn rest(&self, place: ShardPrefix) -> Option<(Bytes, PageProgress)> {
         let next = self.next.clone()?;
-        let to_u64 = |bytes: usize| u64::try_from(bytes).unwrap_or(u64::MAX);
+        let to_u64 = |bytes: usize| bytes.saturating_as::<u64>();
         let progress = self.listed_bytes.map_or_else(
             || {
                 PageProgress::Scanned(

@@ -18,6 +18,7 @@
 
 use std::ops::ControlFlow;
 
+use az::SaturatingAs;
 use bytes::Bytes;
 use meridian_causal::SiblingSet;
 use meridian_storage::Read;
@@ -211,7 +212,7 @@ fn sibling_set_hash(key: &[u8], set: &SiblingSet) -> u128 {
         return 0;
     }
     let mut hasher = blake3::Hasher::new_keyed(HASH_KEY);
-    let length = |bytes: &[u8]| u64::try_from(bytes.len()).unwrap_or(u64::MAX).to_be_bytes();
+    let length = |bytes: &[u8]| bytes.len().saturating_as::<u64>().to_be_bytes();
     hasher.update(&length(key)).update(key);
     for sibling in set.siblings() {
         let (dot, value) = (sibling.dot, sibling.content.value());

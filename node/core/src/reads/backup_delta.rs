@@ -11,6 +11,7 @@
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
+use az::SaturatingAs;
 use bytes::Bytes;
 use meridian_causal::{
     CausalContext, Incarnation, OpId, Sibling, SiblingSet, Subkey, SubkeyKind, VersionVector,
@@ -277,7 +278,7 @@ fn without_leased(
     Ok(ChangedKey {
         key,
         set: kept,
-        leased: u32::try_from(omitted).unwrap_or(u32::MAX),
+        leased: omitted.saturating_as::<u32>(),
     })
 }
 

@@ -8,6 +8,7 @@
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
+use az::SaturatingAs;
 use bytes::Bytes;
 use meridian_causal::parent_key;
 use meridian_storage::Read;
@@ -94,7 +95,7 @@ fn count_expiries(
     let next = found
         .split_off(found.len().min(KEY_COUNT_ENTRIES_MAX))
         .pop();
-    let count = u64::try_from(found.len()).unwrap_or(u64::MAX);
+    let count = found.len().saturating_as::<u64>();
     Ok(next.map_or(KeyCount::Complete(count), |next| {
         KeyCount::Page(count, next)
     }))

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use az::SaturatingAs;
 use meridian_causal::{Incarnation, VersionVector, ZoneId};
 
 use super::ReplicationContext;
@@ -234,13 +235,15 @@ impl EffectReceiver {
         if first > accepted.saturating_add(1) {
             return Some(EffectBatchOutcome::Gap);
         }
-        let skip =
-            usize::try_from(accepted.saturating_add(1).saturating_sub(first)).unwrap_or(usize::MAX);
+        let skip = accepted
+            .saturating_add(1)
+            .saturating_sub(first)
+            .saturating_as::<usize>();
         let new_effects: Vec<Effect> = effects.into_iter().skip(skip).collect();
         if new_effects.is_empty() {
             return Some(EffectBatchOutcome::Accepted);
         }
-        let last = accepted.saturating_add(u64::try_from(new_effects.len()).unwrap_or(u64::MAX));
+        let last = accepted.saturating_add(new_effects.len().saturating_as::<u64>());
         self.proposed.insert(incarnation, last);
         let first = accepted.saturating_add(1);
         proposer.enqueue_merge(incarnation, first, new_effects);

@@ -8,6 +8,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use az::SaturatingAs;
 use bytes::Bytes;
 use meridian_causal::{Incarnation, VersionVector};
 use meridian_storage::View;
@@ -430,7 +431,7 @@ impl EffectSender {
                 *effect = effect.placeholder();
             }
         }
-        let last = after.saturating_add(u64::try_from(effects.len()).unwrap_or(u64::MAX));
+        let last = after.saturating_add(effects.len().saturating_as::<u64>());
         subscriber.cursors.insert(incarnation, last);
         subscriber.in_flight.push_back(InFlightBatch {
             incarnation,

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use az::SaturatingAs;
 use meridian_storage::MemoryEngine;
 
 use crate::api::core_routing;
@@ -11,12 +12,12 @@ use crate::{Core, CoreConfig, Input, Now, OpenError};
 
 /// Returns the id of the node at `index`.
 pub fn node_id(index: usize) -> NodeId {
-    NodeId(u64::try_from(index).unwrap_or(u64::MAX).saturating_add(1))
+    NodeId(index.saturating_as::<u64>().saturating_add(1))
 }
 
 /// Returns the index of the node `id`.
 pub fn node_index(id: NodeId) -> usize {
-    usize::try_from(id.0.saturating_sub(1)).unwrap_or(usize::MAX)
+    id.0.saturating_sub(1).saturating_as::<usize>()
 }
 
 /// A node of a [`ScriptedCluster`](super::ScriptedCluster).

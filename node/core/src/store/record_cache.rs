@@ -14,6 +14,7 @@
 //!   shards.
 //! * The cache never exceeds its configured size.
 
+use az::SaturatingAs;
 use bytes::Bytes;
 use meridian_storage::{
     Batch, Op, PartialRecord, PartialScanCallback, Read, ScanCallback, StorageError,
@@ -56,7 +57,7 @@ impl RecordCache {
     /// Creates an empty cache that uses at most `bytes_max` bytes. If that is too small for one
     /// set, nothing is cached.
     pub(crate) fn with_capacity(bytes_max: u64) -> Self {
-        let bytes_max = usize::try_from(bytes_max).unwrap_or(usize::MAX);
+        let bytes_max = bytes_max.saturating_as::<usize>();
         let max_sets = bytes_max / (WAYS * RECORD_CACHE_SLOT_BYTES);
         let count = max_sets.checked_ilog2().map_or(0, |log| 1_usize << log);
         let sets: Vec<[CacheSlot; WAYS]> = (0..count).map(|_| [const { None }; WAYS]).collect();
@@ -144,7 +145,7 @@ impl RecordCache {
     }
 
     fn clear(&mut self) {
-        *self = Self::with_capacity(u64::try_from(self.bytes_max).unwrap_or(u64::MAX));
+        *self = Self::with_capacity(self.bytes_max.saturating_as::<u64>());
     }
 
     /// Evicts entire sets, starting at the eviction cursor, until `entry_bytes` more bytes fit.
@@ -198,7 +199,7 @@ impl CachedRecord {
     }
 
     fn key_len(&self) -> usize {
-        usize::try_from(self.key_bytes).unwrap_or(usize::MAX)
+        self.key_bytes.saturating_as::<usize>()
     }
 }
 

@@ -20,6 +20,7 @@ use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, ControlFlow};
 
+use az::SaturatingAs;
 use bytes::Bytes;
 use meridian_storage::{
     Batch, DamagedValue, Op, PartialRecord, PartialScanCallback, Read, StorageError,
@@ -431,7 +432,7 @@ impl LogEntryWriteHash {
 
     fn add(&mut self, op_name: &[u8], key: &[u8], value: &[u8]) {
         for part in [op_name, key, value] {
-            self.mix_word(u64::try_from(part.len()).unwrap_or(u64::MAX));
+            self.mix_word(part.len().saturating_as::<u64>());
             let (words, rest) = part.as_chunks::<8>();
             for word in words {
                 self.mix_word(u64::from_be_bytes(*word));

@@ -8,6 +8,8 @@
 //!
 //! The sampled clock may be wrong. `time::cluster_clock` decides which clocks to trust.
 
+use az::SaturatingAs;
+
 use crate::time::MS;
 
 /// The milliseconds to add to the monotonic clock to get the time of a wall clock.
@@ -124,7 +126,7 @@ impl ClockSample {
 
 pub(super) fn offset(mono_ns: u64, wall_ms: u64) -> ClockOffset {
     let [wall_ms, mono_ms] =
-        [wall_ms.min(WALL_MS_MAX), mono_ns / MS].map(|ms| i64::try_from(ms).unwrap_or(i64::MAX));
+        [wall_ms.min(WALL_MS_MAX), mono_ns / MS].map(SaturatingAs::saturating_as::<i64>);
     wall_ms.saturating_sub(mono_ms)
 }
 

@@ -23,6 +23,7 @@
 
 use std::collections::BTreeMap;
 
+use az::SaturatingAs;
 use meridian_causal::OpId;
 use rand::Rng;
 
@@ -184,7 +185,7 @@ impl Core {
             id,
             op_id: attempt.transaction.op_id,
             anchor: attempt.anchor.shard,
-            parts: u16::try_from(attempt.parts.len()).unwrap_or(u16::MAX),
+            parts: attempt.parts.len().saturating_as::<u16>(),
             part: attempt.parts.get(&shard).cloned().unwrap_or_default(),
             reject_on_mismatch: attempt.has_no_else_branch(),
         };

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use az::SaturatingAs;
+
 use crate::api::map_validation::{check_fields, check_unreserved};
 use crate::api::put_then_add::check_repeated_writes;
 use crate::api::transaction::{
@@ -111,7 +113,7 @@ fn check_limit(what: &str, found: usize, limit: usize) -> Result<(), Error> {
     }
     Err(Error::TooLarge {
         what: what.to_owned(),
-        found: u64::try_from(found).unwrap_or(u64::MAX),
-        limit: u64::try_from(limit).unwrap_or(u64::MAX),
+        found: found.saturating_as::<u64>(),
+        limit: limit.saturating_as::<u64>(),
     })
 }

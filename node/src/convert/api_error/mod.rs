@@ -10,6 +10,7 @@ mod server_errors;
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
+use az::SaturatingAs;
 use bytes::Bytes;
 use meridian_causal::OpId;
 use meridian_core::error::EffectStatus;
@@ -140,7 +141,7 @@ impl ApiError {
                 EffectStatus::Unknown => kv::Effect::Unknown,
             }),
             retryable: fields.retry_after.is_some(),
-            retry_after_ms: u32::try_from(retry_after_ms).unwrap_or(u32::MAX),
+            retry_after_ms: retry_after_ms.saturating_as::<u32>(),
             op_id: fields.op_id.map(op_id_to_wire),
             metadata: fields.metadata.into_iter().collect(),
             code: i32::from(fields.code),

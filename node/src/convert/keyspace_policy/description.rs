@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use az::SaturatingAs;
 use meridian_causal::ZoneId;
 use meridian_core::catalog::conflict_policy::ConflictPolicy;
 use meridian_core::catalog::{
@@ -95,7 +96,7 @@ fn alter_progress_to_wire(
     alter: &KeyspaceReplacement,
 ) -> Option<pb::Altering> {
     let successor = catalog.keyspaces.get(&alter.successor)?;
-    let count = |len: usize| u32::try_from(len).unwrap_or(u32::MAX);
+    let count = |len: usize| len.saturating_as::<u32>();
     let stage = if alter.sealing > 0 {
         &alter.ready
     } else {

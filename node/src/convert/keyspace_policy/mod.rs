@@ -3,6 +3,7 @@
 
 mod description;
 
+use az::SaturatingAs;
 use meridian_causal::ZoneId;
 use meridian_core::api::request::AlterAction;
 use meridian_core::catalog::conflict_policy::ConflictPolicy;
@@ -197,7 +198,7 @@ pub(crate) fn alter_from_wire(
         return Ok(AlterAction::Cancel);
     }
     if request.shards > 0 {
-        let shards = u16::try_from(request.shards).unwrap_or(u16::MAX);
+        let shards = request.shards.saturating_as::<u16>();
         return Ok(AlterAction::Split { shards });
     }
     if request.give_up_return {

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use az::SaturatingAs;
 use bytes::Bytes;
 use meridian_core::api::redis_script_keys::{self, is_script_key};
 use meridian_proto::kv::v1 as kv;
@@ -288,7 +289,7 @@ impl KeyspaceClient<'_> {
             let mut page = self.scan_page(&scan).await?;
             page.entries
                 .retain(|entry| !prefix.is_empty() || !is_script_key(&entry.key));
-            count += u64::try_from(page.entries.len()).unwrap_or(u64::MAX);
+            count += page.entries.len().saturating_as::<u64>();
             scan.page_token = page.next_page_token;
             if scan.page_token.is_empty() {
                 return Ok(count);

@@ -8,6 +8,7 @@
 
 use std::time::{Duration, Instant};
 
+use az::SaturatingAs;
 use meridian_proto::kv::v1 as kv;
 
 use super::{KeyspaceClient, OpResult};
@@ -73,7 +74,7 @@ impl KeyspaceClient<'_> {
             Some(LastWrite::Operation(op)) => self.wait_for_write(op, min_zones, timeout).await?,
             Some(LastWrite::Untracked) => self.wait_for_zero_lag(min_zones, timeout).await,
         };
-        Ok(Reply::Number(i64::try_from(reached).unwrap_or(i64::MAX)))
+        Ok(Reply::Number(reached.saturating_as::<i64>()))
     }
 
     async fn wait_for_write(
@@ -82,7 +83,7 @@ impl KeyspaceClient<'_> {
         min_zones: usize,
         timeout: Duration,
     ) -> Result<usize, Reply> {
-        let zones = u32::try_from(min_zones + 1).unwrap_or(u32::MAX);
+        let zones = (min_zones + 1).saturating_as::<u32>();
         let op = op.with_level(kv::WriteLevel {
             kind: kv::write_level::Kind::Zones.into(),
             zones,

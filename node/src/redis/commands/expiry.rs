@@ -1,5 +1,6 @@
 //! Commands that set, remove or return the TTL of a key.
 
+use az::SaturatingAs;
 use bytes::Bytes;
 
 use super::args::CommandArgs;
@@ -132,7 +133,7 @@ fn get_expiry(
     };
     let number = found.expires_at_ms.map_or(NO_EXPIRY, |at_ms| {
         let rounded = (at_ms.saturating_sub(origin_ms) + unit_ms / 2) / unit_ms;
-        i64::try_from(rounded).unwrap_or(i64::MAX)
+        rounded.saturating_as::<i64>()
     });
     Ok(Reply::Number(number))
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use az::SaturatingAs;
 use bytes::Bytes;
 use meridian_core::limits::FIELD_READ_FIELDS_MAX;
 
@@ -139,7 +140,7 @@ pub(super) fn hrandfield(overlay: &mut TxnOverlay, args: CommandArgs<'_>) -> Res
         [option] if option.eq_ignore_ascii_case(b"WITHVALUES") => true,
         _ => return Err(errors::syntax()),
     };
-    let wanted = usize::try_from(count.map_or(1, i64::unsigned_abs)).unwrap_or(usize::MAX);
+    let wanted = count.map_or(1, i64::unsigned_abs).saturating_as::<usize>();
     let (fields, allows_repeats) = (
         overlay.fields(args.key())?,
         count.is_some_and(|count| count < 0),

@@ -2,6 +2,8 @@
 
 #![expect(clippy::unnecessary_wraps, reason = "all commands have one form")]
 
+use az::SaturatingAs;
+
 use super::args::{CommandArgs, KeySpec};
 use super::set::{SetCondition, parse_condition};
 use crate::redis::overlay::{StoredValue, TxnOverlay};
@@ -17,7 +19,7 @@ fn count_matching<'a>(
         .extract(args.0)
         .filter(|key| predicate(key))
         .count();
-    Reply::Number(i64::try_from(counted).unwrap_or(i64::MAX))
+    Reply::Number(counted.saturating_as::<i64>())
 }
 
 pub(super) fn del(overlay: &mut TxnOverlay, args: CommandArgs<'_>) -> Result<Reply, Reply> {

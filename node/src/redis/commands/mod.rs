@@ -17,6 +17,8 @@ mod strings;
 #[cfg(test)]
 mod tests;
 
+use az::SaturatingAs;
+
 use super::overlay::TxnOverlay;
 use super::protocol::reply::Reply;
 use crate::pubsub::TopicKind;
@@ -465,7 +467,7 @@ pub(super) fn lookup(name: &[u8]) -> Option<&'static CommandSpec> {
 
 impl CommandSpec {
     pub(super) fn accepts_arg_count(&self, count: usize) -> bool {
-        let count = i64::try_from(count).unwrap_or(i64::MAX);
+        let count = count.saturating_as::<i64>();
         if self.arity < 0 {
             count >= -self.arity
         } else {

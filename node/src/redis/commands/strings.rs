@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+use az::SaturatingAs;
 use bytes::{Bytes, BytesMut};
 use meridian_core::limits::VALUE_SIZE_BYTES_MAX;
 
@@ -17,7 +18,7 @@ fn bulk_or_null(found: Option<RedisValue>) -> Reply {
 }
 
 fn length_reply(bytes: &[u8]) -> Reply {
-    Reply::Number(i64::try_from(bytes.len()).unwrap_or(i64::MAX))
+    Reply::Number(bytes.len().saturating_as::<i64>())
 }
 
 pub(super) fn get(overlay: &mut TxnOverlay, args: CommandArgs<'_>) -> Result<Reply, Reply> {

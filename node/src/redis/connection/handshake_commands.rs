@@ -1,6 +1,7 @@
 //! Handles `AUTH`, `HELLO` and `CLIENT`, with which a client sends its credentials, its protocol
 //! version and its name.
 
+use az::SaturatingAs;
 use bytes::Bytes;
 
 use super::session::RedisSession;
@@ -92,7 +93,7 @@ impl RedisSession {
     pub(in crate::redis) fn client(&mut self, args: &[Bytes]) -> Result<Reply, Reply> {
         match args {
             [_, subcommand] if is_keyword(subcommand, "ID") => {
-                Ok(Reply::Number(i64::try_from(self.id).unwrap_or(i64::MAX)))
+                Ok(Reply::Number(self.id.saturating_as::<i64>()))
             }
             [_, subcommand] if is_keyword(subcommand, "GETNAME") && self.name.is_empty() => {
                 Ok(Reply::Null)

@@ -1,6 +1,7 @@
 //! Replies to `CONFIG GET`, `COMMAND`, `TIME` and `HELLO`, which clients use to query the server
 //! when they connect.
 
+use az::SaturatingAs;
 use bytes::Bytes;
 
 use crate::glob;
@@ -54,7 +55,7 @@ pub(in crate::redis) fn command(args: &[Bytes]) -> Result<Reply, Reply> {
     };
     let given_names = args.get(2..).unwrap_or_default();
     if is_keyword(subcommand, "COUNT") {
-        let count = i64::try_from(commands::ALL.len()).unwrap_or(i64::MAX);
+        let count = commands::ALL.len().saturating_as::<i64>();
         return Ok(Reply::Number(count));
     }
     if is_keyword(subcommand, "LIST") {
@@ -136,7 +137,7 @@ pub(in crate::redis) fn hello(protocol: i64, id: u64) -> Reply {
         ("server", Reply::text("meridian")),
         ("version", Reply::text(REDIS_VERSION)),
         ("proto", Reply::Number(protocol)),
-        ("id", Reply::Number(i64::try_from(id).unwrap_or(i64::MAX))),
+        ("id", Reply::Number(id.saturating_as::<i64>())),
         ("mode", Reply::text("standalone")),
         ("role", Reply::text("master")),
         ("modules", Reply::List(Vec::new())),

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use crate::redis::protocol::floats;
+use az::SaturatingAs;
 use bytes::Bytes;
 use meridian_proto::kv::v1::{CollectionType, MemberOp, member_op};
 
@@ -40,7 +41,7 @@ impl<'a> HashScanArgs<'a> {
             if is_keyword(option, "MATCH") {
                 parsed.pattern = Some(arguments::check_pattern(value)?);
             } else if is_keyword(option, "COUNT") && parse_integer(value)? >= 1 {
-                parsed.count = u32::try_from(parse_integer(value)?).unwrap_or(u32::MAX);
+                parsed.count = parse_integer(value)?.saturating_as::<u32>();
             } else {
                 return Err(errors::syntax());
             }

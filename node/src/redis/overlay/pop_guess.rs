@@ -4,6 +4,7 @@
 //! of its own. Repeating the last real result keeps the loop going, so that one round reads many pops. A run with a
 //! provisional result is never committed.
 
+use az::SaturatingAs;
 use meridian_core::limits::MAP_UPDATE_FIELDS_MAX;
 use meridian_proto::kv::v1 as kv;
 use meridian_proto::kv::v1::member_op::Action;
@@ -25,9 +26,7 @@ impl PopGuess {
         let popped = Some(result.members.len())
             .filter(|popped| *popped > 0 && op.action() == Action::Pop)?;
         let limits = [
-            usize::try_from(result.size)
-                .unwrap_or(usize::MAX)
-                .div_ceil(popped),
+            result.size.saturating_as::<usize>().div_ceil(popped),
             ops * REDIS_SPECULATION_FACTOR as usize,
             REDIS_SPECULATION_BYTES_MAX / result.encoded_len(),
             // Together with the pop that ends the loop, the read must stay within the limit of a write.

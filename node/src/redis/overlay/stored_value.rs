@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use az::SaturatingAs;
 use bytes::Bytes;
 use meridian_core::limits::{SMALL_MAP_BYTES_MAX, WHOLE_MAP_BYTES_MAX, WHOLE_MAP_FIELDS_MAX};
 use meridian_proto::kv::v1 as kv;
@@ -32,7 +33,7 @@ pub(in crate::redis) struct PartialHash {
 
 impl PartialHash {
     fn new(extent: &kv::MapExtent) -> Self {
-        let len = usize::try_from(extent.fields).unwrap_or(usize::MAX);
+        let len = extent.fields.saturating_as::<usize>();
         Self {
             len,
             fits_whole: len <= WHOLE_MAP_FIELDS_MAX && extent.bytes <= WHOLE_MAP_BYTES_MAX as u64,

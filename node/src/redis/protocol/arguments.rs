@@ -1,5 +1,6 @@
 //! Parses integers, keywords, glob patterns and expiry times in the arguments of a command.
 
+use az::SaturatingAs;
 use bytes::Bytes;
 
 use super::errors;
@@ -65,7 +66,7 @@ impl ExpiryUnit {
         now_ms: u64,
     ) -> Result<Option<i64>, Reply> {
         let ms = parse_integer(argument)?.checked_mul(self.ms);
-        let now_ms = i64::try_from(now_ms).unwrap_or(i64::MAX);
+        let now_ms = now_ms.saturating_as::<i64>();
         let origin_ms = if self.is_absolute { 0 } else { now_ms };
         Ok(ms.and_then(|ms| ms.checked_add(origin_ms)))
     }

@@ -8,6 +8,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use az::SaturatingAs;
 use bytes::Bytes;
 use meridian_core::api::redis_script_keys::{PREFIX, is_script_key};
 use meridian_proto::kv::v1 as kv;
@@ -58,7 +59,7 @@ impl RedisFrontend {
             key: script_key(&script_name(text)),
             value: text.clone(),
             intent: kv::Intent::Overwrite.into(),
-            ttl_ms: u64::try_from(TTL.as_millis()).unwrap_or(u64::MAX),
+            ttl_ms: TTL.as_millis().saturating_as::<u64>(),
             ..kv::Put::default()
         };
         let result = database.execute_one(ShardOp::Put(put)).await;

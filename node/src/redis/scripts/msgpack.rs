@@ -7,6 +7,7 @@
 
 use std::rc::Rc;
 
+use az::SaturatingAs;
 use mlua::{Lua, LuaString, MultiValue, Table, Value, Variadic};
 
 use super::lua_values::truncate_to_i64;
@@ -52,7 +53,7 @@ pub(super) fn library(lua: &Lua, run: &Rc<ScriptRun>) -> mlua::Result<Table> {
 /// Writes a MessagePack type marker and `length`, in the smallest width that fits. `markers` holds
 /// the type's markers for lengths of 8, 16 and 32 bits, or `None` where it has no such form.
 fn write_length(out: &mut Vec<u8>, length: usize, markers: [Option<u8>; 3]) {
-    let bytes = u32::try_from(length).unwrap_or(u32::MAX).to_be_bytes();
+    let bytes = length.saturating_as::<u32>().to_be_bytes();
     let widths = [(u8::MAX.into(), 1), (u16::MAX.into(), 2), (usize::MAX, 4)];
     let mut fitting = widths.iter().zip(markers);
     let found = fitting

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::time::Duration;
 
+use az::SaturatingAs;
 use bytes::Bytes;
 use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::timeout;
@@ -47,7 +48,7 @@ impl KeyLatches {
     fn latch_index(&self, keyspace: &str, key: &Bytes) -> usize {
         let mut hasher = DefaultHasher::new();
         (keyspace, key).hash(&mut hasher);
-        let count = u64::try_from(self.0.len()).unwrap_or(u64::MAX).max(1);
+        let count = self.0.len().saturating_as::<u64>().max(1);
         usize::try_from(hasher.finish() % count).unwrap_or(0)
     }
 }

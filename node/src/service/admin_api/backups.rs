@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use az::SaturatingAs;
 use meridian_core::api::backup::{BackupQuery, BackupRequest, RestoreProgress};
 use meridian_core::api::request::{
     ControlRequest, KeyspaceChange, KeyspaceCreate, Query, Read, ReadLevel, ReadResult,
@@ -141,7 +142,7 @@ impl AdminService {
             self.calls.shared.zone,
             self.calls.shared.clock.times(),
         )?;
-        let shard = ShardId(u16::try_from(request.shard).unwrap_or(u16::MAX));
+        let shard = ShardId(request.shard.saturating_as::<u16>());
         let call = if request.stale {
             stale_read(scope.keyspace, shard, request, authorized)?
         } else {
@@ -212,7 +213,7 @@ impl AdminService {
         let shards = Some(request.shards).filter(|shards| *shards > 0);
         let create = KeyspaceCreate {
             name: request.name,
-            shards: shards.map(|shards| u16::try_from(shards).unwrap_or(u16::MAX)),
+            shards: shards.map(SaturatingAs::saturating_as::<u16>),
             policy: keyspace_policy::from_wire(&catalog, "", request.policy)?,
             local_zone: self.calls.shared.zone,
         };

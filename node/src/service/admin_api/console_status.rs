@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use az::SaturatingAs;
 use meridian_core::api::request::ShardKeyStats;
 use meridian_core::catalog::Catalog;
 use meridian_core::ids::KeyspaceId;
@@ -39,13 +40,13 @@ impl AdminService {
             .into_iter();
         let contacts = contacts.map(|(node, ago)| Heard {
             node: node.0,
-            ago_ms: u64::try_from(ago.as_millis()).unwrap_or(u64::MAX),
+            ago_ms: ago.as_millis().saturating_as::<u64>(),
         });
         LookResponse {
             status,
             heard: contacts.collect(),
             held: self.led_key_counts().await,
-            took_us: u64::try_from(started.elapsed().as_micros()).unwrap_or(u64::MAX),
+            took_us: started.elapsed().as_micros().saturating_as::<u64>(),
             ..LookResponse::default()
         }
     }

@@ -3,6 +3,7 @@
 
 use std::time::{Duration, Instant};
 
+use az::SaturatingAs;
 use meridian_causal::ZoneId;
 use meridian_core::limits::BANDWIDTH_BITS_PER_S_MIN;
 use meridian_proto::admin::v1 as pb;
@@ -136,7 +137,7 @@ impl AdminService {
         let seed_of = |zone: ZoneId| self.seed_zones.iter().find(|seed| seed.id == zone);
         let name =
             |zone: ZoneId| seed_of(zone).map_or_else(|| zone.to_string(), |seed| seed.name.clone());
-        let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
+        let millis = |time: Duration| time.as_millis().saturating_as::<u64>();
         // Round a remaining time below one millisecond up to 1, because 0 means that the fault
         // never expires.
         let remaining_ms =

@@ -26,6 +26,7 @@ mod zone_settings;
 use std::sync::Arc;
 use std::time::Duration;
 
+use az::SaturatingAs;
 use meridian_causal::ZoneId;
 use meridian_core::Error;
 use meridian_core::api::request::{
@@ -104,7 +105,7 @@ impl AdminService {
         let policy = keyspace_policy::from_wire(&catalog, &request.mode, request.policy)?;
         let shards = match request.shards {
             0 => None,
-            shards => Some(u16::try_from(shards).unwrap_or(u16::MAX)),
+            shards => Some(shards.saturating_as::<u16>()),
         };
         let create = KeyspaceCreate {
             name: request.name,
@@ -324,7 +325,7 @@ fn zones_to_wire(catalog: &Catalog) -> Vec<pb::Zone> {
 }
 
 fn saturating_u32(number: usize) -> u32 {
-    u32::try_from(number).unwrap_or(u32::MAX)
+    number.saturating_as::<u32>()
 }
 
 /// Returns the number of shard replicas, including mirrors, that `node` has or is assigned to

@@ -1,6 +1,7 @@
 //! The `Nodes` service of `admin.v1`, which adds, moves, drains and removes nodes, and adds,
 //! removes and retires zones.
 
+use az::SaturatingAs;
 use meridian_causal::ZoneId;
 use meridian_core::Error;
 use meridian_core::api::node_requests::{NodeAdd, NodeRequest};
@@ -396,10 +397,10 @@ impl Nodes for AdminService {
         let hold_error = self.hold_for_restart(ctx).await.err().map(to_status);
         let leaders = shared.leaders();
         let led_here = leaders.values().filter(|leader| leader.node == shared.node);
-        let led = u32::try_from(led_here.count()).unwrap_or(u32::MAX);
+        let led = led_here.count().saturating_as::<u32>();
         let catalog = shared.catalog();
         let required = catalog.groups_requiring(shared.node).count();
-        let required = u32::try_from(required).unwrap_or(u32::MAX);
+        let required = required.saturating_as::<u32>();
         let mut others = catalog.live_nodes(shared.zone);
         let can_move =
             catalog.supports_membership_changes() && others.any(|node| node != shared.node);

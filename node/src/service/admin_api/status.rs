@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use az::SaturatingAs;
 use meridian_core::api::node_condition::NodeCondition;
 use meridian_core::api::replica_health::{self, ReplicaHealth};
 use meridian_core::api::request::{GroupStatus, WitnessLogUsage};
@@ -95,7 +96,7 @@ impl AdminService {
                 .map(loopback_name_to_wire)
                 .collect(),
             cores_silent: cores_unresponsive,
-            damaged_records: u32::try_from(shared.damaged_records()).unwrap_or(u32::MAX),
+            damaged_records: shared.damaged_records().saturating_as::<u32>(),
             scrub: Some(shared.scrub_status()),
             saturated_links: saturated_links(&self.calls.links),
             catch_ups: shared.catch_ups.borrow().clone(),
@@ -129,7 +130,7 @@ fn loopback_name_to_wire(loopback: &LoopbackName) -> pb::OnlyHere {
 }
 
 fn replica_health_to_wire(catalog: &Catalog, replicas: &ReplicaHealth) -> pb::Copies {
-    let count = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
+    let count = |number: usize| number.saturating_as::<u32>();
     let missing = replicas.missing.iter().map(|((keyspace, node), missing)| {
         let (keyspace, node) = (catalog.keyspaces.get(keyspace), catalog.nodes.get(node));
         let zone = node.and_then(|node| catalog.zones.get(&node.zone));
@@ -200,8 +201,11 @@ fn keyspace_status(
         .iter()
         .filter(|group| group.group.keyspace == keyspace.id);
     let count = |matches: fn(&GroupStatus) -> bool| {
-        u32::try_from(local_groups.clone().filter(|group| matches(group)).count())
-            .unwrap_or(u32::MAX)
+        local_groups
+            .clone()
+            .filter(|group| matches(group))
+            .count()
+            .saturating_as::<u32>()
     };
     pb::KeyspaceStatus {
         keyspace: Some(keyspace_to_wire(catalog, keyspace)),

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
+use az::SaturatingAs;
 use meridian_core::error::EffectStatus;
 use meridian_proto::kv::v1 as kv;
 use meridian_proto::kv::v1::kv_server::Kv;
@@ -80,7 +81,7 @@ impl KvService {
         for (position, op) in ops.into_iter().enumerate() {
             let slot = ReplyDestination {
                 replies: &replies,
-                id: u64::try_from(position).unwrap_or(u64::MAX),
+                id: position.saturating_as::<u64>(),
                 timeout,
                 forward: false,
             };
@@ -95,7 +96,7 @@ impl KvService {
         let mut encode = |done: Vec<CompletedRequest>| {
             let catalog = self.calls.shared.catalog();
             for done in done {
-                let position = usize::try_from(done.ticket.slot).unwrap_or(usize::MAX);
+                let position = done.ticket.slot.saturating_as::<usize>();
                 if pending.remove(&position).is_some() {
                     on_result(
                         position,

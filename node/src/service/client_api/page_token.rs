@@ -3,6 +3,7 @@
 //! A token is opaque and authenticated. It is valid only for the range and options of the scan that
 //! issued it, so that a client cannot skip a page by using the wrong token.
 
+use az::SaturatingAs;
 use bytes::Bytes;
 use meridian_proto::kv::v1 as kv;
 
@@ -26,7 +27,7 @@ impl ScanFingerprint {
         hasher.update(&scope.catalog.cluster_id.to_be_bytes());
         hasher.update(&scope.keyspace.id.0.to_be_bytes());
         for part in [&scan.prefix, &scan.from, &scan.to] {
-            hasher.update(&u64::try_from(part.len()).unwrap_or(u64::MAX).to_be_bytes());
+            hasher.update(&part.len().saturating_as::<u64>().to_be_bytes());
             hasher.update(part);
         }
         hasher.update(&[u8::from(scan.keys_only), u8::from(scan.conflicts_only)]);

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use az::SaturatingAs;
 use meridian_core::api::request::{LocalRequest, ReadResult, Request, Response};
 use meridian_core::catalog::users::Permission;
 use meridian_core::ids::{KeyspaceId, ShardId};
@@ -117,7 +118,7 @@ impl KvService {
         };
         Ok(kv::ViewOpenResponse {
             view: view_tokens::seal(&catalog, &view),
-            open_ms_max: u32::try_from(VIEW_MS_MAX).unwrap_or(u32::MAX),
+            open_ms_max: VIEW_MS_MAX.saturating_as::<u32>(),
             served_by: Some(self.calls.shared.served_by()),
             stamp_ms: scope.times.stamp_ms,
         })

@@ -2,6 +2,7 @@
 //! parallel. The rows have the same data as an ordinary scan, without the metadata that only
 //! writers need.
 
+use az::SaturatingAs;
 use bytes::Bytes;
 use meridian_causal::{GroupedVersion, SiblingDedup, SiblingSet};
 use meridian_core::Error;
@@ -75,7 +76,7 @@ fn shard_request(
         .moment
         .as_ref()
         .ok_or_else(|| ApiError::missing("moment"))?;
-    let shard = ShardId(u16::try_from(request.shard).unwrap_or(u16::MAX));
+    let shard = ShardId(request.shard.saturating_as::<u16>());
     let (keyspace, level) = (scope.keyspace.id, read_level_at(scope, moment, shard)?);
     if to.as_ref().is_some_and(|to| *to <= from) {
         return Ok(None);
@@ -160,7 +161,7 @@ fn push_rows(key: &Bytes, set: &SiblingSet, rows: &mut Vec<kv::Row>) {
         value: version.value().unwrap_or_default(),
         written_at_ms: time(version).map_or(0, |(written_at, _)| written_at.wall_ms()),
         expires_at_ms: version.expires_at_ms().unwrap_or(0),
-        others: u32::try_from(versions.len() - 1).unwrap_or(u32::MAX),
+        others: (versions.len() - 1).saturating_as::<u32>(),
         older: time(version) < newest,
     }));
 }

@@ -3,6 +3,7 @@
 
 use std::ops::Bound;
 
+use az::SaturatingAs;
 use bytes::Bytes;
 use imbl::{OrdMap, OrdSet};
 
@@ -118,7 +119,7 @@ impl SimulatedDisk {
     /// Counts `batches` more batches as durable, and clears the undo log. Any other unsynced
     /// batches must already have been undone.
     fn sync(&mut self, batches: usize) {
-        self.synced_batches += u64::try_from(batches).unwrap_or(u64::MAX);
+        self.synced_batches += batches.saturating_as::<u64>();
         self.batch_starts.clear();
         self.undo.clear();
     }
@@ -282,5 +283,5 @@ fn entry_size(key: &[u8], value: &[u8]) -> u64 {
 }
 
 fn bytes_to_u64(len: usize) -> u64 {
-    u64::try_from(len).unwrap_or(u64::MAX)
+    len.saturating_as::<u64>()
 }

@@ -10,6 +10,8 @@
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use az::SaturatingAs;
+
 use super::errors;
 use super::options::RESERVE_DIVISOR;
 use crate::{Batch, StorageError};
@@ -130,8 +132,8 @@ impl SpaceBudget {
 
     /// Claims disk space for `batch`, or returns `DiskFull`.
     pub(super) fn claim(&self, batch: &Batch) -> Result<(), StorageError> {
-        let records = u64::try_from(batch.len()).unwrap_or(u64::MAX);
-        let bytes = u64::try_from(batch.size_bytes()).unwrap_or(u64::MAX);
+        let records = batch.len().saturating_as::<u64>();
+        let bytes = batch.size_bytes().saturating_as::<u64>();
         self.claim_bytes(bytes.saturating_add(records.saturating_mul(RECORD_OVERHEAD_BYTES)))
     }
 

@@ -1,5 +1,6 @@
 //! The RocksDB configuration, with the reason for each setting.
 
+use az::SaturatingAs;
 use rocksdb::{
     BlockBasedOptions, Cache, ColumnFamilyDescriptor, DBCompressionType, DBRecoveryMode, LogLevel,
     Options,
@@ -147,12 +148,12 @@ pub(super) fn db_options(options: &RocksOptions, recovery: DBRecoveryMode) -> Op
     // An unthrottled flush occupies a CPU for half a second, and keeps the disk so busy that each
     // WAL fsync waits for 10 to 20 ms. A flush that is spread over the time in which the next
     // buffer fills has almost no effect on latency.
-    let rate_max = i64::try_from(options.background_bytes_per_s).unwrap_or(i64::MAX);
+    let rate_max = options.background_bytes_per_s.saturating_as::<i64>();
     db.set_auto_tuned_ratelimiter(rate_max, REFILL_PERIOD_US, RATE_LIMITER_FAIRNESS);
     // Compactions run at normal priority. At a lower priority, other busy programs on the machine
     // would starve them, and writes would stall.
     db.set_max_background_jobs(2);
-    db.set_max_open_files(i32::try_from(RocksOptions::TABLES_OPEN_MAX).unwrap_or(i32::MAX));
+    db.set_max_open_files(RocksOptions::TABLES_OPEN_MAX.saturating_as::<i32>());
     db.set_log_level(LogLevel::Warn);
     db.set_keep_log_file_num(4);
     db.set_max_log_file_size(to_usize(8 * MIB));
@@ -282,7 +283,7 @@ fn table_options(cache: &Cache) -> BlockBasedOptions {
 }
 
 pub(super) fn to_usize(bytes: u64) -> usize {
-    usize::try_from(bytes).unwrap_or(usize::MAX)
+    bytes.saturating_as::<usize>()
 }
 
 #[cfg(test)]

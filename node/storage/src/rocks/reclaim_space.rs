@@ -20,6 +20,7 @@ use std::sync::{Arc, Weak};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use az::SaturatingAs;
 use rocksdb::properties;
 
 use super::background_threads::{self, FailureLog};
@@ -142,7 +143,7 @@ impl SharedDb {
             number: parse_file_number(&file.name),
             from: file.start_key.unwrap_or_default(),
             to: file.end_key.unwrap_or_default(),
-            bytes: u64::try_from(file.size).unwrap_or(u64::MAX),
+            bytes: file.size.saturating_as::<u64>(),
             entries: file.num_entries,
         });
         Ok(std::iter::once(buffers).chain(tables).collect())
@@ -243,7 +244,7 @@ fn estimate_overlap<'a>(
         |upper: &TableStats| below.iter().filter(|table| upper.is_above(table)).count();
     let uppers: Vec<(&TableStats, u64)> = tables
         .iter()
-        .map(|table| (table, u64::try_from(overlapped(table)).unwrap_or(u64::MAX)))
+        .map(|table| (table, overlapped(table).saturating_as::<u64>()))
         .filter(|(_, overlapped)| *overlapped > 0)
         .collect();
     below.iter().map(move |table| {

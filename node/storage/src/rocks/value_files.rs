@@ -8,6 +8,8 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use az::SaturatingAs;
+
 use super::errors;
 use super::free_space::SpaceBudget;
 use crate::{StorageError, ValueFileBackend};
@@ -174,7 +176,7 @@ impl ValueFileBackend for DiskValueFiles {
     }
 
     fn append(&self, number: u32, offset: u64, bytes: &[u8]) -> Result<(), StorageError> {
-        let len = u64::try_from(bytes.len()).unwrap_or(u64::MAX);
+        let len = bytes.len().saturating_as::<u64>();
         self.space.claim_bytes(len)?;
         let written = self.file_handle(number)?.write_all_at(bytes, offset);
         written.map_err(|error| self.write_error("write", &self.path(number), &error))

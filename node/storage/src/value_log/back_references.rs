@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use az::SaturatingAs;
 use bytes::{Buf, BufMut, Bytes};
 
 use super::ValueLogEngine;
@@ -43,7 +44,7 @@ pub(super) fn add_record(keys_by_file: &mut KeysByFile, key: &[u8], externals: &
         .collect();
     for file in files {
         let keys = keys_by_file.entry(file).or_default();
-        keys.put_u16(u16::try_from(key.len()).unwrap_or(u16::MAX));
+        keys.put_u16(key.len().saturating_as::<u16>());
         keys.extend_from_slice(key);
     }
 }

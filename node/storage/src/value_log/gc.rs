@@ -25,6 +25,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 use std::sync::{Mutex, PoisonError};
 
+use az::SaturatingAs;
 use bytes::Bytes;
 
 use super::pointer::{self, ExternalValue, ValuePointer};
@@ -118,7 +119,7 @@ impl ValueLogEngine {
 
     /// Returns whether one of the `sealed` files has no estimate, or an outdated one.
     fn has_outdated_estimate(&self, sealed: &BTreeSet<u32>) -> bool {
-        let growth_max = u32::try_from(sealed.len() / OUTDATED_GROWTH_DIVISOR).unwrap_or(u32::MAX);
+        let growth_max = (sealed.len() / OUTDATED_GROWTH_DIVISOR).saturating_as::<u32>();
         let newest = sealed.last().copied().unwrap_or(0);
         let estimates = self.lock_estimates();
         sealed.iter().any(|file| {
@@ -206,7 +207,7 @@ impl ValueLogEngine {
                 .map(|external| u64::from(external.pointer.len))
                 .sum::<u64>();
         }
-        Ok(bytes.saturating_mul(u64::try_from(step).unwrap_or(u64::MAX)))
+        Ok(bytes.saturating_mul(step.saturating_as::<u64>()))
     }
 
     /// Reads the stored record of `key`, and returns it with the locations of its values in `file`.

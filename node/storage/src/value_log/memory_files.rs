@@ -4,6 +4,8 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use az::SaturatingAs;
+
 use super::pointer::corruption_error;
 use super::value_files::ValueFileBackend;
 use crate::StorageError;
@@ -82,7 +84,7 @@ impl MemoryFiles {
 
 impl ValueFileBackend for MemoryFiles {
     fn list(&self) -> Result<Vec<(u32, u64)>, StorageError> {
-        let len = |file: &MemoryValueFile| u64::try_from(file.bytes.len()).unwrap_or(u64::MAX);
+        let len = |file: &MemoryValueFile| file.bytes.len().saturating_as::<u64>();
         let files = self.files();
         Ok(files
             .iter()
@@ -101,7 +103,7 @@ impl ValueFileBackend for MemoryFiles {
 
     fn append(&self, number: u32, offset: u64, bytes: &[u8]) -> Result<(), StorageError> {
         self.with_file(number, |file| {
-            let offset = usize::try_from(offset).unwrap_or(usize::MAX);
+            let offset = offset.saturating_as::<usize>();
             assert!(
                 offset == file.bytes.len(),
                 "internal error: the append offset is not the end of the value file"
@@ -111,7 +113,7 @@ impl ValueFileBackend for MemoryFiles {
     }
 
     fn overwrite(&self, number: u32, offset: u64, bytes: &[u8]) -> Result<(), StorageError> {
-        let start = usize::try_from(offset).unwrap_or(usize::MAX);
+        let start = offset.saturating_as::<usize>();
         let range = start..start.saturating_add(bytes.len());
         self.with_file(number, |file| {
             file.corrupted.retain(|offset| !range.contains(offset));
@@ -126,7 +128,7 @@ impl ValueFileBackend for MemoryFiles {
     }
 
     fn read(&self, number: u32, offset: u64, into: &mut [u8]) -> Result<(), StorageError> {
-        let offset = usize::try_from(offset).unwrap_or(usize::MAX);
+        let offset = offset.saturating_as::<usize>();
         self.with_file(number, |file| {
             let source = file.bytes.get(offset..offset.saturating_add(into.len()));
             source.map(|source| into.copy_from_slice(source))

@@ -9,6 +9,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+use az::SaturatingAs;
 use bytes::Bytes;
 
 use super::pointer::{ExternalValue, ValuePointer};
@@ -66,7 +67,7 @@ impl DamagedValue {
     #[must_use]
     pub fn moved_to(&self, start: usize) -> Self {
         let mut moved = self.clone();
-        moved.external.start = u32::try_from(start).unwrap_or(u32::MAX);
+        moved.external.start = start.saturating_as::<u32>();
         moved
     }
 }

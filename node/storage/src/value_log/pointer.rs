@@ -12,6 +12,7 @@
 
 use std::ops::Range;
 
+use az::SaturatingAs;
 use bytes::{Buf, BufMut, Bytes};
 
 use crate::StorageError;
@@ -65,7 +66,7 @@ fn encode_header(externals: &[ExternalValue], inline_len: usize) -> Vec<u8> {
         Vec::with_capacity(HEADER_PREFIX_BYTES + externals.len() * ENTRY_BYTES + inline_len);
     record.put_u8(MARKER);
     record.put_u8(FORMAT);
-    record.put_u16(u16::try_from(externals.len()).unwrap_or(u16::MAX));
+    record.put_u16(externals.len().saturating_as::<u16>());
     for ExternalValue { start, pointer } in externals {
         for number in [
             *start,

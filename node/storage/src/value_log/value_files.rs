@@ -12,6 +12,8 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 
+use az::SaturatingAs;
+
 use super::dedup_cache::DedupCache;
 use super::pointer::{ValuePointer, corruption_error};
 use crate::StorageError;
@@ -224,7 +226,7 @@ impl ValueFiles {
 
     /// Reads the value at `pointer` into a new buffer, and verifies its checksum.
     pub(super) fn load_value(&self, pointer: ValuePointer) -> Result<Vec<u8>, StorageError> {
-        let mut value = vec![0; usize::try_from(pointer.len).unwrap_or(usize::MAX)];
+        let mut value = vec![0; pointer.len.saturating_as::<usize>()];
         read_value(&self.pin(), pointer, &mut value)?;
         Ok(value)
     }
@@ -243,11 +245,11 @@ impl ValueFiles {
             // After a failure the next value overwrites these bytes, so retries on a full disk do
             // not create one new file after another.
             self.dir.append(number, offset, value)?;
-            active.len += u64::try_from(value.len()).unwrap_or(u64::MAX);
+            active.len += value.len().saturating_as::<u64>();
             pointers.push(ValuePointer {
                 file: number,
-                offset: u32::try_from(offset).unwrap_or(u32::MAX),
-                len: u32::try_from(value.len()).unwrap_or(u32::MAX),
+                offset: offset.saturating_as::<u32>(),
+                len: value.len().saturating_as::<u32>(),
                 checksum: *checksum,
             });
         }

@@ -1,5 +1,7 @@
 //! Determines whether and how an experiment can run on an existing container cluster.
 
+use az::SaturatingAs;
+
 use super::cluster::ContainerCluster;
 use crate::experiments::experiment::{Experiment, FaultType};
 use crate::experiments::file::with_nodes;
@@ -36,7 +38,7 @@ fn adapt_to_cluster(
         ));
     }
     let nodes = cluster.zones.iter().map(|zone| zone.nodes.len()).min();
-    let nodes = u16::try_from(nodes.unwrap_or(0)).unwrap_or(u16::MAX);
+    let nodes = nodes.unwrap_or(0).saturating_as::<u16>();
     if topology.nodes_per_zone > nodes {
         let needed = topology.nodes_per_zone;
         return Err(format!(

@@ -1,5 +1,6 @@
 //! Sends the status requests, reads and writes with which the liveness phase probes the cluster.
 
+use az::SaturatingAs;
 use bytes::Bytes;
 use meridian_causal::{Content, OpId};
 use meridian_core::Input;
@@ -131,7 +132,7 @@ impl World {
         let mut keys = (0..u64::MAX).map(|n| Bytes::from(format!("p/{zone}/{n}")));
         let key = keys.find(|key| self.keys.shard_of(key) == ShardId(shard));
         Operation {
-            client: usize::try_from(WORLD_CLIENT).unwrap_or(usize::MAX),
+            client: WORLD_CLIENT.saturating_as::<usize>(),
             zone,
             call_ns: now,
             attempt_ns: now,

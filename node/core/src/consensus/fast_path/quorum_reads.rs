@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 
+use az::SaturatingAs;
 use bytes::Bytes;
 
 use super::pending_reads::{FinishedReads, LocalRead};
@@ -130,7 +131,7 @@ impl FastPathState {
         }
         let wants_lease = self.may_hold_lease(view) && self.lease.begin_renewal(node.now);
         self.round_trips.record_poll(node.now);
-        let count = u64::try_from(reads.len()).unwrap_or(u64::MAX);
+        let count = reads.len().saturating_as::<u64>();
         let number = self.reads.open_poll(node.now, last, reads);
         let poll = Poll {
             id: PollId {

@@ -26,6 +26,7 @@ use std::cell::Cell;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
+use az::SaturatingAs;
 use meridian_storage::Engine;
 use raft::eraftpb::{ConfState, Entry, EntryType, HardState, Snapshot};
 
@@ -247,7 +248,7 @@ impl GroupLog {
     }
 
     pub(crate) fn len(&self) -> u64 {
-        u64::try_from(self.entries.len()).unwrap_or(u64::MAX)
+        self.entries.len().saturating_as::<u64>()
     }
 
     pub(crate) const fn bytes(&self) -> u64 {
@@ -529,14 +530,12 @@ pub(crate) fn is_member(conf: &ConfState, replica: u64) -> bool {
 
 /// Returns the number of bytes that an entry counts toward the log's size bounds.
 fn entry_size(entry: &Entry) -> u64 {
-    u64::try_from(
-        entry
-            .data
-            .len()
-            .saturating_add(entry.context.len())
-            .saturating_add(24),
-    )
-    .unwrap_or(u64::MAX)
+    entry
+        .data
+        .len()
+        .saturating_add(entry.context.len())
+        .saturating_add(24)
+        .saturating_as::<u64>()
 }
 
 #[cfg(test)]

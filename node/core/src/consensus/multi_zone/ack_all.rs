@@ -7,6 +7,7 @@
 //!
 //! The requests that wait for zones are tracked in `requests::zone_acks`.
 
+use az::SaturatingAs;
 use meridian_causal::ZoneId;
 
 use crate::catalog::{AckRequirement, OnZoneLoss};
@@ -110,6 +111,6 @@ impl Group {
     pub(crate) fn keyspace_zone_count(&self) -> u16 {
         let multi_zone = self.multi_zone.as_ref();
         let count = multi_zone.map_or(1, |multi_zone| multi_zone.keyspace_zones.len());
-        u16::try_from(count).unwrap_or(u16::MAX)
+        count.saturating_as::<u16>()
     }
 }

@@ -5,6 +5,8 @@
 //! backlog therefore shrinks at any write rate and commit latency, and cleanup takes more of the core
 //! only when clients do.
 
+use az::SaturatingAs;
+
 use crate::consensus::Group;
 use crate::limits::{CLEANUP_CREDIT_MAX, CLEANUP_PER_WRITE};
 use crate::time::Now;
@@ -81,7 +83,7 @@ fn write_count(group: &Group) -> u64 {
 }
 
 fn credit_for(count: u64) -> usize {
-    let count = usize::try_from(count).unwrap_or(usize::MAX);
+    let count = count.saturating_as::<usize>();
     count
         .saturating_mul(CLEANUP_PER_WRITE)
         .min(CLEANUP_CREDIT_MAX)

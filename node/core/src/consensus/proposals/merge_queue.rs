@@ -13,6 +13,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use az::SaturatingAs;
 use meridian_causal::Incarnation;
 
 use crate::api::write::Effect;
@@ -87,7 +88,7 @@ impl EffectChunk {
     fn take(&mut self, incarnation: Incarnation, count: usize) -> Op {
         let effects: Vec<Effect> = self.effects.drain(..count).collect();
         let first = self.first;
-        self.first = first.saturating_add(u64::try_from(count).unwrap_or(u64::MAX));
+        self.first = first.saturating_add(count.saturating_as::<u64>());
         Op::Merge {
             incarnation,
             first,

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
+use az::SaturatingAs;
 use bytes::Bytes;
 use meridian_storage::View;
 use rand::Rng;
@@ -77,7 +78,7 @@ impl OutgoingSnapshot {
                 .iter()
                 .map(|(key, value)| key.len() + value.len())
                 .sum();
-            window.record_sent(end, u64::try_from(bytes).unwrap_or(u64::MAX));
+            window.record_sent(end, bytes.saturating_as::<u64>());
             self.is_fully_sent |= done;
             pages.push(RaftSnapshotMessage::Page {
                 snapshot,

@@ -1,5 +1,6 @@
 //! The state that a replica keeps about the witness of its group.
 
+use az::SaturatingAs;
 use meridian_causal::{Dot, VersionVector, ZoneId};
 
 use super::data_zones::data_zones;
@@ -42,7 +43,7 @@ impl WitnessState {
         let keyspaces = catalog.keyspaces.values();
         let sharing = keyspaces.filter(|other| other.policy.witness == zone);
         let sharing_groups: usize = sharing.map(|other| other.groups.len()).sum();
-        self.sharing_groups = u64::try_from(sharing_groups).unwrap_or(u64::MAX);
+        self.sharing_groups = sharing_groups.saturating_as::<u64>();
         self.zone = zone;
         self.bugs = bugs;
     }

@@ -1,6 +1,7 @@
 //! The leader's handling of lease requests: acquisitions, renewals, releases and withdrawals. The
 //! parent module lists the invariants.
 
+use az::SaturatingAs;
 use bytes::Bytes;
 
 use super::{LeaseTable, PendingAcquire};
@@ -255,8 +256,8 @@ pub(crate) fn check_name(name: &Bytes) -> Result<(), Error> {
     if name.len() > LEASE_NAME_BYTES_MAX {
         return Err(Error::TooLarge {
             what: "the length of the lease name in bytes".to_owned(),
-            found: u64::try_from(name.len()).unwrap_or(u64::MAX),
-            limit: u64::try_from(LEASE_NAME_BYTES_MAX).unwrap_or(u64::MAX),
+            found: name.len().saturating_as::<u64>(),
+            limit: LEASE_NAME_BYTES_MAX.saturating_as::<u64>(),
         });
     }
     Ok(())

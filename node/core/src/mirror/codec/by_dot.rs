@@ -8,6 +8,7 @@
 
 use std::collections::BTreeMap;
 
+use az::SaturatingAs;
 use meridian_causal::{Hlc, OpId, TransactionTag};
 
 use super::bytes::{PageByteReader, put_delta, put_len, put_varint};
@@ -54,7 +55,7 @@ const fn client_id(op_id: OpId) -> u128 {
 }
 
 fn sequence_number(op_id: OpId) -> u64 {
-    u64::try_from(op_id.id & NUMBER_MASK).unwrap_or(u64::MAX)
+    (op_id.id & NUMBER_MASK).saturating_as::<u64>()
 }
 
 /// Encodes the section of a mirror page that is sorted by dot (write id), which holds each write's
@@ -192,7 +193,7 @@ impl ByDotDecoder {
     ) -> Result<(), RecordError> {
         let head = reader.byte()?;
         if head & NEW_CLIENT != 0 {
-            self.previous.client = usize::try_from(reader.varint()?).unwrap_or(usize::MAX);
+            self.previous.client = reader.varint()?.saturating_as::<usize>();
         }
         let previous = self.previous.header;
         simple.header = match head & ENTRY_MASK {

@@ -2,6 +2,7 @@
 //! record fields that cannot be derived from the previous write.
 
 use ::bytes::Bytes;
+use az::SaturatingAs;
 use meridian_causal::{Content, Dot, Hlc, Incarnation, OpId, TransactionTag};
 
 use super::bytes::{PageByteReader, put_len, put_varint};
@@ -154,15 +155,15 @@ impl ByKeyDecoder {
         let head = reader.byte()?;
         let mut shared = usize::from(head & PREFIX_LEN_MASK);
         if head & PREFIX_LEN_MASK == PREFIX_LEN_MASK {
-            shared = usize::try_from(reader.varint()?).unwrap_or(usize::MAX);
+            shared = reader.varint()?.saturating_as::<usize>();
         }
         if head & NEW_SHAPE != 0 {
             self.shape = reader.byte()?;
         }
         let mut key_bytes = self.key.len();
         if head & NEW_LENGTHS != 0 {
-            key_bytes = usize::try_from(reader.varint()?).unwrap_or(usize::MAX);
-            self.payload_bytes = usize::try_from(reader.varint()?).unwrap_or(usize::MAX);
+            key_bytes = reader.varint()?.saturating_as::<usize>();
+            self.payload_bytes = reader.varint()?.saturating_as::<usize>();
         }
         if shared > self.key.len().min(key_bytes) || key_bytes > SUBKEY_SIZE_BYTES_MAX {
             return Err(RecordError::body("invalid key length"));
@@ -239,7 +240,7 @@ fn read_context(
 ) -> Result<Vec<(Incarnation, u64)>, RecordError> {
     let mut others = Vec::new();
     for _ in 0..reader.length()? {
-        let index = usize::try_from(reader.varint()?).unwrap_or(usize::MAX);
+        let index = reader.varint()?.saturating_as::<usize>();
         let (incarnation, _) = incarnations.entry_at(index)?;
         let counter = reader.varint()?;
         if counter == 0 || incarnation == own {

@@ -1,6 +1,8 @@
 //! Integer and byte encodings for mirror pages: LEB128 varints, and zigzag-encoded deltas (the sign
 //! is in the lowest bit).
 
+use az::SaturatingAs;
+
 use crate::store::record::RecordError;
 
 /// Appends `value` as a LEB128 varint, seven bits per byte.
@@ -20,7 +22,7 @@ pub(super) fn low_byte(value: u64) -> u8 {
 
 /// Appends a length as a varint.
 pub(super) fn put_len(out: &mut Vec<u8>, len: usize) {
-    put_varint(out, u64::try_from(len).unwrap_or(u64::MAX));
+    put_varint(out, len.saturating_as::<u64>());
 }
 
 /// Appends the difference from `previous` to `value`. A small difference in either direction takes
@@ -92,7 +94,7 @@ impl<'a> PageByteReader<'a> {
     /// Reads the number of following bytes, or of following items that take at least one byte each.
     /// Fails if it exceeds the remaining input.
     pub(super) fn length(&mut self) -> Result<usize, RecordError> {
-        let len = usize::try_from(self.varint()?).unwrap_or(usize::MAX);
+        let len = self.varint()?.saturating_as::<usize>();
         if len > self.remaining() {
             return Err(RecordError::Truncated { len: self.len });
         }

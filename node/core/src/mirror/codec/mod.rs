@@ -31,6 +31,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use ::bytes::Bytes;
+use az::SaturatingAs;
 use meridian_causal::Incarnation;
 
 use crate::limits::{MIRROR_PAGE_BYTES, MIRROR_PAGE_VISITS};
@@ -177,7 +178,7 @@ pub(crate) fn decode_page(bytes: &[u8]) -> Result<KeyedRecords, RecordError> {
             known: FORMAT,
         });
     }
-    let count = usize::try_from(reader.varint()?).unwrap_or(usize::MAX);
+    let count = reader.varint()?.saturating_as::<usize>();
     if count > MIRROR_PAGE_VISITS {
         return Err(RecordError::body(format!(
             "too many records in one batch of mirror data: {count}"

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
+use az::SaturatingAs;
 use bytes::Bytes;
 use meridian_causal::SiblingSet;
 use meridian_storage::TolerantRead;
@@ -73,7 +74,7 @@ impl MirrorShard {
         for (key, record) in copied {
             put_version(place, generation, &key, record, work);
         }
-        partial.bytes += u64::try_from(page.shipped_bytes()).unwrap_or(u64::MAX);
+        partial.bytes += page.shipped_bytes().saturating_as::<u64>();
         for (key, record) in records {
             put_version(place, generation, &key, record, work);
             partial.keys += 1;

@@ -16,6 +16,7 @@
 
 use std::collections::BTreeMap;
 
+use az::SaturatingAs;
 use bytes::Bytes;
 use meridian_causal::{Dot, SiblingSet, Subkey, SubkeyKind, VersionVector, ZoneId};
 
@@ -270,7 +271,7 @@ impl MultiZoneReads {
         } else {
             Err(Error::ZonesShort {
                 zones: pending.responses.into_keys().collect(),
-                need: u16::try_from(pending.required).unwrap_or(u16::MAX),
+                need: pending.required.saturating_as::<u16>(),
             })
         };
         tracker.respond(pending.origin, result);

@@ -12,6 +12,8 @@
 //! A replica's age is the maximum over its origins. The age is unknown if any origin has never been
 //! measured, which is also the case after a restart.
 
+use az::SaturatingAs;
+
 use crate::core::Core;
 use crate::ids::GroupId;
 
@@ -28,7 +30,7 @@ const IDLE_PROBES_PER_S_MAX: u64 = 128;
 /// Returns the interval between a replica's staleness probes while no read is waiting, on a core
 /// with `groups` replicas.
 fn idle_probe_interval_ms(groups: usize) -> u64 {
-    let groups = u64::try_from(groups).unwrap_or(u64::MAX);
+    let groups = groups.saturating_as::<u64>();
     IDLE_PROBE_MS.max(IDLE_PROBE_MS.saturating_mul(groups) / IDLE_PROBES_PER_S_MAX)
 }
 

@@ -13,6 +13,7 @@
 
 use std::ops::ControlFlow;
 
+use az::SaturatingAs;
 use meridian_storage::Read as _;
 
 use meridian_causal::Subkey;
@@ -35,7 +36,7 @@ impl Applier<'_, '_, '_> {
         {
             return;
         }
-        let bytes = u64::try_from(key.len()).unwrap_or(u64::MAX);
+        let bytes = key.len().saturating_as::<u64>();
         let log = &mut self.meta.deletion_log;
         let log_bytes = log.logged_bytes.saturating_sub(log.truncated_bytes);
         if log.is_enabled && log_bytes.saturating_add(bytes) <= DELETION_LOG_BYTES_MAX {
@@ -113,6 +114,8 @@ impl Applier<'_, '_, '_> {
 /// Returns the total size of all keys that were added to the deletion log before the given entry,
 /// which is the first one that a truncation keeps.
 fn bytes_logged_before(store_key: &[u8], record: &[u8]) -> Result<u64, Error> {
-    let key_bytes = u64::try_from(DeletionLogKey::user_key(store_key)?.len()).unwrap_or(u64::MAX);
+    let key_bytes = DeletionLogKey::user_key(store_key)?
+        .len()
+        .saturating_as::<u64>();
     Ok(DeletionLogKey::decode_record(store_key, record)?.saturating_sub(key_bytes))
 }

@@ -6,6 +6,7 @@
 //! write without a causal context resolves this conflict, unless the write is rejected because of
 //! it.
 
+use az::SaturatingAs;
 use bytes::Bytes;
 use meridian_causal::{
     CausalContext, Content, FieldChange, GroupedVersion, MapChange, SiblingSet, UpdateError,
@@ -168,7 +169,7 @@ impl Applier<'_, '_, '_> {
             || state.collection.is_some();
         let survives = |set: &SiblingSet| is_blind || !set.is_covered_by(replaced);
         let size = |subkeys: SubkeySummary| {
-            [subkeys.fields, subkeys.bytes].map(|n| usize::try_from(n).unwrap_or(usize::MAX))
+            [subkeys.fields, subkeys.bytes].map(SaturatingAs::saturating_as::<usize>)
         };
         let [mut fields, mut bytes] = size(subkeys);
         if !is_blind && allows_large && !replaced.is_empty() {

@@ -8,6 +8,7 @@
 
 use std::ops::ControlFlow;
 
+use az::SaturatingAs;
 use bytes::Bytes;
 use meridian_causal::{
     CausalContext, Clear, Content, FieldChange, Hlc, MEMBER_PREFIX, MapChange, OpId, SiblingSet,
@@ -286,7 +287,7 @@ impl Applier<'_, '_, '_> {
         let dot = self.apply_edit(last, origin)?.dot;
         let number = match change.last_incremented() {
             Some(name) => self.field_integer(key, name)?,
-            None => i64::try_from(added + removed).unwrap_or(i64::MAX),
+            None => (added + removed).saturating_as::<i64>(),
         };
         Ok(WriteResult {
             dot,

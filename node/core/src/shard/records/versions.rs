@@ -6,6 +6,7 @@
 
 use std::ops::ControlFlow;
 
+use az::SaturatingAs;
 use bytes::Bytes;
 use meridian_causal::{Dot, NEVER_MS, Sibling, SiblingDedup, SiblingSet, Subkey};
 use meridian_storage::Read;
@@ -383,7 +384,7 @@ impl Applier<'_, '_, '_> {
 
 /// Adjusts `total` for a contribution that changes from `before` to `after`.
 pub(in crate::shard) fn adjust_total(total: &mut u64, before: usize, after: usize) {
-    let [before, after] = [before, after].map(|n| u64::try_from(n).unwrap_or(u64::MAX));
+    let [before, after] = [before, after].map(SaturatingAs::saturating_as::<u64>);
     let n = total.saturating_add(after).checked_sub(before);
     assert!(
         n.is_some(),

@@ -17,6 +17,7 @@
 
 use std::ops::ControlFlow;
 
+use az::SaturatingAs;
 use bytes::Bytes;
 use meridian_causal::{OpId, SiblingSet, VersionVector};
 use meridian_storage::Read;
@@ -281,7 +282,7 @@ pub(in crate::shard) fn position_after(index: u64) -> Bytes {
 /// Encodes a page position as `[u64 BE][u32 BE]`: a log index, and the number of that entry's op
 /// ids to skip.
 fn encode_position(index: u64, operations: usize) -> Bytes {
-    let operations = u32::try_from(operations).unwrap_or(u32::MAX);
+    let operations = operations.saturating_as::<u32>();
     Bytes::from([&index.to_be_bytes()[..], &operations.to_be_bytes()].concat())
 }
 
@@ -351,7 +352,7 @@ const TOMBSTONES_HASH_KEY: &[u8; 32] = b"meridian hash of tombstones only";
 fn keyed_hash(hash_key: &[u8; 32], key: &[u8], content: impl FnOnce(&mut blake3::Hasher)) -> u128 {
     let mut hasher = blake3::Hasher::new_keyed(hash_key);
     hasher
-        .update(&u64::try_from(key.len()).unwrap_or(u64::MAX).to_be_bytes())
+        .update(&key.len().saturating_as::<u64>().to_be_bytes())
         .update(key);
     content(&mut hasher);
     let mut hash = [0; 16];

@@ -1,6 +1,7 @@
 //! Applies effects: committed writes that another zone has replicated to this one (protocol rule
 //! 8).
 
+use az::SaturatingAs;
 use meridian_causal::{Dot, Incarnation, Subkey, parent_key};
 
 use crate::api::write::Effect;
@@ -32,8 +33,10 @@ impl Applier<'_, '_, '_> {
             return Ok(());
         }
         let received = self.meta.received.get(incarnation);
-        let skipped =
-            usize::try_from(received.saturating_add(1).saturating_sub(first)).unwrap_or(usize::MAX);
+        let skipped = received
+            .saturating_add(1)
+            .saturating_sub(first)
+            .saturating_as::<usize>();
         if skipped >= effects.len() {
             return Ok(());
         }

@@ -9,6 +9,7 @@
 
 use std::ops::ControlFlow;
 
+use az::SaturatingAs;
 use bytes::Bytes;
 use meridian_causal::{Dot, Incarnation, VersionVector};
 use meridian_storage::{Read, TolerantRead};
@@ -188,7 +189,7 @@ pub fn watch_trim_limit(
 /// Returns `bytes * part / total`, without intermediate overflow.
 fn proportional_share(bytes: u64, part: u64, total: u64) -> u64 {
     let share = u128::from(bytes) * u128::from(part) / u128::from(total.max(1));
-    u64::try_from(share).unwrap_or(u64::MAX)
+    share.saturating_as::<u64>()
 }
 
 /// Returns consecutive committed writes of `incarnation` (the id under which a zone numbers its

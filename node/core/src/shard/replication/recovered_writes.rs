@@ -15,6 +15,7 @@
 
 use std::ops::ControlFlow;
 
+use az::SaturatingAs;
 use bytes::Bytes;
 use meridian_causal::{Dot, SiblingSet, VersionVector, parent_key};
 use meridian_storage::Read;
@@ -88,7 +89,7 @@ impl Applier<'_, '_, '_> {
             return false;
         };
         let counts = &mut base.counts;
-        counts.versions += u64::try_from(versions).unwrap_or(u64::MAX);
+        counts.versions += versions.saturating_as::<u64>();
         let is_listed = !is_new || counts.keys < RECOVERED_KEYS_MAX;
         counts.keys += u64::from(is_listed && is_new);
         is_listed

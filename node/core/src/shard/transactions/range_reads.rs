@@ -5,6 +5,7 @@
 
 use std::ops::ControlFlow;
 
+use az::SaturatingAs;
 use bytes::Bytes;
 use meridian_causal::SiblingSet;
 use meridian_storage::Read;
@@ -31,7 +32,7 @@ impl RangeHash {
 
     /// Adds the next key that has a record, with the log index of its last change.
     pub(crate) fn add(&mut self, key: &[u8], index: u64) {
-        let length = u64::try_from(key.len()).unwrap_or(u64::MAX);
+        let length = key.len().saturating_as::<u64>();
         self.0.update(&length.to_be_bytes());
         self.0.update(key);
         self.0.update(&index.to_be_bytes());

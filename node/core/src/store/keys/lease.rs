@@ -1,6 +1,7 @@
 //! The active leases of a shard, and the index of its keys that are attached to a lease of any
 //! shard.
 
+use az::SaturatingAs;
 use bytes::Bytes;
 use meridian_causal::OpId;
 use meridian_storage::prefix_end;
@@ -111,7 +112,7 @@ impl LeasedKey {
             shard_prefix,
             name.len().saturating_add(64),
         );
-        let length = u16::try_from(name.len()).unwrap_or(u16::MAX);
+        let length = name.len().saturating_as::<u16>();
         store_key.extend_from_slice(&length.to_be_bytes());
         store_key.extend_from_slice(name);
         store_key.extend_from_slice(&lease.token.to_be_bytes());

@@ -4,6 +4,7 @@
 //! Op ids are evicted in the same order, and adjacent keys are cheap to write. The shard finds the
 //! entry of an op id with an in-memory index (`shard/op_id_index.rs`).
 
+use az::SaturatingAs;
 use bytes::Bytes;
 
 use super::{
@@ -148,7 +149,7 @@ const HEAD_BYTES: usize = 8 + LENGTH_BYTES;
 const LENGTH_BYTES: usize = 4;
 
 fn encode_length(count: usize) -> [u8; LENGTH_BYTES] {
-    u32::try_from(count).unwrap_or(u32::MAX).to_be_bytes()
+    count.saturating_as::<u32>().to_be_bytes()
 }
 
 const fn truncated_error(record: &[u8]) -> RecordError {

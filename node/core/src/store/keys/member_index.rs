@@ -1,5 +1,6 @@
 //! The pages of a collection's member index, a B+ tree of the names of its visible members.
 
+use az::SaturatingAs;
 use bytes::{Buf, Bytes};
 use meridian_storage::prefix_end;
 
@@ -77,7 +78,7 @@ impl MemberIndexKey {
 }
 
 fn put_name(out: &mut Vec<u8>, name: &[u8]) {
-    out.extend_from_slice(&u16::try_from(name.len()).unwrap_or(u16::MAX).to_be_bytes());
+    out.extend_from_slice(&name.len().saturating_as::<u16>().to_be_bytes());
     out.extend_from_slice(name);
 }
 

@@ -7,6 +7,7 @@
 //! records, and need no scan. A record also stores its sequence number among the group's changes.
 //! Within an incarnation, these numbers increase with the counter.
 
+use az::SaturatingAs;
 use bytes::Bytes;
 use meridian_causal::{Dot, Incarnation};
 
@@ -103,7 +104,7 @@ impl OutboxKey {
         record.extend_from_slice(&change.to_be_bytes());
         let begin = record.len();
         let mut record = record::append(record, effect);
-        let bytes = u64::try_from(record.len() - begin).unwrap_or(u64::MAX);
+        let bytes = (record.len() - begin).saturating_as::<u64>();
         let bytes_through = bytes_before.saturating_add(bytes);
         assert!(
             bytes_through < u64::MAX,

@@ -1,5 +1,6 @@
 //! The version records, which map each user key to its sibling set.
 
+use az::SaturatingAs;
 use bytes::{Buf, Bytes};
 use meridian_causal::SiblingSet;
 use meridian_storage::prefix_end;
@@ -79,7 +80,7 @@ impl VersionKey {
         if let Some(collection) = collection {
             let state = record::append(Vec::new(), collection);
             record.push(collection.recount_from.is_some().into());
-            record.extend_from_slice(&u32::try_from(state.len()).unwrap_or(u32::MAX).to_be_bytes());
+            record.extend_from_slice(&state.len().saturating_as::<u32>().to_be_bytes());
             record.extend_from_slice(&state);
         }
         set.encode(&mut record);
@@ -227,7 +228,7 @@ fn parse_record(record: &[u8]) -> Result<ParsedRecord<'_>, RecordError> {
         summary.is_recounting = body.try_get_u8().map_err(|_short| truncated())? == 1;
         length = body.try_get_u32().map_err(|_short| truncated())?;
     }
-    let sections = body.split_at_checked(usize::try_from(length).unwrap_or(usize::MAX));
+    let sections = body.split_at_checked(length.saturating_as::<usize>());
     let (collection, set) = sections.ok_or_else(truncated)?;
     Ok(ParsedRecord {
         header,

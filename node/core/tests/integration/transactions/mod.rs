@@ -9,8 +9,6 @@ mod disk_full;
 mod outcomes;
 mod views;
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 use meridian_causal::{Content, OpId, SiblingSet};
 use meridian_core::api::inputs_outputs::CrashPoint;
@@ -27,7 +25,7 @@ use meridian_core::catalog::{Policy, shard_of};
 use meridian_core::ids::{KeyspaceId, NodeId, RequestId, ShardId};
 use meridian_core::scripted::{Envelope, ScriptedNode};
 use meridian_core::{Error, Input};
-use meridian_storage::{Engine, MemoryEngine};
+use meridian_storage::Engine;
 
 use crate::cores;
 use crate::cores::{Cluster, RequestResult, TICK_MS, TestScript, wraps_cluster};

@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
+use az::SaturatingAs;
 use bytes::Bytes;
 use meridian_causal::SiblingSet;
 use meridian_core::api::mirror::MirrorReadInfo;
@@ -128,7 +129,7 @@ impl KvService {
             let result = result
                 .map_err(|error| self.operation_error(error, scope.catalog, scope.keyspace.id))?;
             let (result, metadata) = sessions::split_metadata(result);
-            let shard = ShardId(u16::try_from(position).unwrap_or(u16::MAX));
+            let shard = ShardId(position.saturating_as::<u16>());
             if let Some(metadata) = metadata {
                 age_ms = age_ms.and_then(|oldest| Some(metadata.age_ms?.max(oldest)));
                 seen.push((shard, metadata.seen));

@@ -18,6 +18,8 @@ use std::fs::File;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
+use az::SaturatingAs;
+
 use super::errors;
 use crate::StorageError;
 use manifest::ManifestWalState;
@@ -125,5 +127,5 @@ fn read_file(path: &Path) -> Result<Vec<u8>, StorageError> {
 }
 
 fn as_u64(bytes: usize) -> u64 {
-    u64::try_from(bytes).unwrap_or(u64::MAX)
+    bytes.saturating_as::<u64>()
 }

@@ -1,5 +1,6 @@
 //! Applies the steps of a two-phase commit: prepare, decision and resolution.
 
+use az::SaturatingAs;
 use bytes::Bytes;
 use meridian_causal::{CausalContext, Dot, OpId, SiblingSet, TransactionTag, parent_key};
 
@@ -133,7 +134,7 @@ impl Applier<'_, '_, '_> {
             Err(error) => return Ok(Err(error)),
         };
         let reads = self.read_branch(branch, &plan)?;
-        let parts = u16::try_from(op.others.len().saturating_add(1)).unwrap_or(u16::MAX);
+        let parts = op.others.len().saturating_add(1).saturating_as::<u16>();
         let tag = TransactionTag {
             id: op.op_id.id,
             parts,
