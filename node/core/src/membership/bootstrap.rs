@@ -86,6 +86,9 @@ pub(crate) struct StoreBootstrap {
     identity_durable: bool,
     wiped: bool,
     responses: BTreeMap<NodeId, u128>,
+    /// The highest generation that any peer has on record for another store of this node. Zones that
+    /// a quorum recovery has left behind offer lower ones, from a history that has ended.
+    replaced_generation: StoreGeneration,
     hello_due_ns: u64,
     /// The store's counter of durable writes, as last announced to peers. A newer value is sent no
     /// later than the first tick after `progress_due_ns`.
@@ -178,6 +181,7 @@ impl StoreBootstrap {
             identity: stored.unwrap_or(fresh),
             wiped: config.is_joining,
             responses: BTreeMap::new(),
+            replaced_generation: 0,
             hello_due_ns: 0,
             sent_progress: 0,
             progress_due_ns: 0,
@@ -370,6 +374,7 @@ impl StoreBootstrap {
                     let found = store_registration(own_generation, admitted, replaced_by);
                     return Some((found, earlier));
                 }
+                self.replaced_generation = self.replaced_generation.max(replaced_by.unwrap_or(0));
                 self.handle_response(from, on_record, admitted, ctx);
                 None
             }
@@ -454,7 +459,7 @@ impl StoreBootstrap {
             ctx.out.notices.push(OperatorNotice::Wiped);
         }
         match admitted {
-            Some(generation) if self.wiped && generation > 0 => {
+            Some(generation) if self.wiped && generation > self.replaced_generation => {
                 self.become_member(generation, ctx.out);
             }
             Some(_) | None => self.try_become_initial_member(ctx),

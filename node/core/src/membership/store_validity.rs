@@ -69,6 +69,9 @@ pub(super) fn store_registration(
     replacement: Option<StoreGeneration>,
 ) -> StoreRegistration {
     match (admitted, replacement) {
+        // Zones that a quorum recovery had left behind admitted this store before the survivors did,
+        // so it has their history.
+        (Some(generation), _) if generation > own => StoreRegistration::Replaced,
         (Some(_), _) => StoreRegistration::Registered,
         // The peer's catalog is outdated.
         (None, Some(other)) if other < own => StoreRegistration::Unknown,
@@ -284,6 +287,8 @@ mod tests {
     fn store_is_replaced_only_by_one_that_is_not_older() {
         let cases = [
             (0, Some(0), None, StoreRegistration::Registered),
+            (1, Some(1_004), None, StoreRegistration::Replaced),
+            (1_004, Some(1), None, StoreRegistration::Registered),
             (0, None, Some(1), StoreRegistration::Replaced),
             (2, None, Some(1), StoreRegistration::Unknown),
             (2, None, Some(2), StoreRegistration::Replaced),

@@ -7,12 +7,15 @@ use meridian_core::Input;
 use meridian_core::api::node_requests::{NodeAdd, NodeRequest};
 use meridian_core::api::peer_message::{AdmissionMessage, PeerMessage};
 use meridian_core::api::request::{ControlRequest, GroupStatus, LocalRequest, Response};
+use meridian_core::api::store_validity::{StoreRejection, StoreValidity};
 use meridian_core::catalog::feature_level::VersionAnnouncement;
 use meridian_core::catalog::{Catalog, NodeRecord, Policy};
 use meridian_core::ids::{GroupId, KeyspaceId};
 use meridian_core::scripted::Envelope;
+use meridian_core::store::keys::NodeIdentityKey;
 
 use crate::cores::{Cluster, TestScript, node_id};
+use meridian_storage::Read;
 
 const SETTLE_MS: u64 = 10_000;
 
@@ -147,6 +150,56 @@ fn is_new_disk_confirmed_by_a_later_node(has_catalog: bool) -> bool {
 fn node_that_joined_later_does_not_confirm_the_new_disk_of_an_initial_member() {
     assert!(!is_new_disk_confirmed_by_a_later_node(true));
     assert!(!is_new_disk_confirmed_by_a_later_node(false));
+}
+
+/// Wipes a node, and passes it these responses to its hello, each as the generation under which the
+/// store is admitted and that of the store that it replaces. Returns the store's state.
+fn state_after_responses(responses: &[(Option<u32>, Option<u32>)]) -> (Option<u32>, StoreValidity) {
+    let mut cluster = zone(three_nodes());
+    cluster.isolate(2);
+    cluster.wipe(2);
+    cluster.run(500);
+    let identity = |cluster: &Cluster| {
+        let key = NodeIdentityKey::encode();
+        let record = cluster.nodes[2].engine.get(&key).unwrap().unwrap();
+        NodeIdentityKey::decode_record(&key, &record).unwrap()
+    };
+
+    for &(admitted, replaced_by) in responses {
+        let response = AdmissionMessage::HelloResponse {
+            store: identity(&cluster).store,
+            on_record: 0,
+            admitted,
+            replaced_by,
+            run: 0,
+            earlier_progress: 0,
+        };
+        cluster.deliver(Envelope {
+            from: 0,
+            to: 2,
+            message: PeerMessage::Admission(response),
+        });
+    }
+
+    let validity = cluster.nodes[2].core.as_ref().unwrap().store_validity();
+    (identity(&cluster).admitted_generation, validity)
+}
+
+/// A quorum recovery skips 1,000 generations. The zones that it left behind may return with a quorum
+/// of their own.
+#[test]
+fn wiped_node_joins_the_survivors_of_a_recovery_and_never_serves_the_lost_history() {
+    let (survivors_know_another, survivors_admit) = ((None, Some(1_003)), (Some(1_004), None));
+    let lost_zones_admit = (Some(1), None);
+
+    assert_eq!(
+        state_after_responses(&[survivors_know_another, lost_zones_admit, survivors_admit]),
+        (Some(1_004), StoreValidity::Valid)
+    );
+    assert_eq!(
+        state_after_responses(&[lost_zones_admit, survivors_admit]),
+        (Some(1), StoreValidity::Rejected(StoreRejection::Replaced))
+    );
 }
 
 /// The new replica must not load the old log, whose data is being erased.
