@@ -84,7 +84,7 @@ use leadership::transfer::LeaderTransfer;
 use log::GroupLog;
 use log_retention::LogRetention;
 use meridian_causal::Hlc;
-use multi_zone::MultiZoneState;
+use multi_zone::state::MultiZoneState;
 use proposals::cache::ProposalCache;
 use proposals::merge_queue::MergeQueue;
 use raft::eraftpb::{ConfState, Message, MessageType};

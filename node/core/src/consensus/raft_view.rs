@@ -6,7 +6,7 @@ use raft::{Raft, StateRole};
 
 use super::StateMachine;
 use super::log::GroupLog;
-use super::multi_zone::MultiZoneState;
+use super::multi_zone::state::MultiZoneState;
 use crate::api::fast_path::LogPosition;
 use crate::catalog::AckRequirement;
 use crate::ids::{GroupId, ReplicaId};

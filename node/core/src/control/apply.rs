@@ -1,6 +1,7 @@
 //! Applies each command in the control group's log to the catalog (the cluster metadata).
 
 use super::replica_balancing::GroupMovePlan;
+use super::validation::ACK;
 use super::{
     ControlOp, keyspace_alter, keyspace_change, keyspace_create, keyspace_restore, lease_grace,
     lost_stores, mirror_moves, node_failures, nodes, quorum_recovery, replica_replacement,
@@ -11,11 +12,6 @@ use crate::catalog::{Catalog, GroupReport};
 use crate::error::Error;
 use crate::ids::{GroupId, KeyspaceId};
 use crate::store::keys::CatalogKey;
-
-/// Placeholder response for internal commands such as progress reports, whose senders ignore the
-/// response. An existing variant is reused because nodes of earlier releases would not understand a
-/// dedicated one.
-pub(super) const ACK: Response = Response::KeyspaceCreated(KeyspaceId::CONTROL);
 
 pub(super) fn apply(catalog: &mut Catalog, op: ControlOp) -> Result<Response, Error> {
     match op {

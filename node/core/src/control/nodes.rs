@@ -8,9 +8,8 @@ use std::collections::BTreeSet;
 
 use meridian_causal::ZoneId;
 
-use super::apply::ACK;
 use super::replica_balancing::{GroupMovePlan, replica_count};
-use super::validation::{check_name, invalid_argument};
+use super::validation::{ACK, check_name, invalid_argument};
 use super::{
     keyspace_alter, mirror_moves, node_failures, quorum_recovery, replica_placement,
     zone_retirement, zones,

@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use meridian_causal::{Incarnation, ZoneId};
 
-use super::ControlOp;
 use super::replica_balancing::replica_count;
 use crate::api::node_requests::NodeRequest;
 use crate::catalog::feature_level::FeatureLevel;
@@ -243,14 +242,14 @@ pub(super) fn target_control_voters(catalog: &Catalog) -> Vec<ReplicaId> {
     voters.filter_map(|node| catalog.replica_of(node)).collect()
 }
 
-/// Returns a command that recomputes the control group's voters, if one zone holds their majority
+/// Returns a request that recomputes the control group's voters, if one zone holds their majority
 /// and another placement avoids that.
 ///
-/// The command is a request to stop draining a node that is neither draining nor dead. That has no other effect,
+/// It is a request to stop draining a node that is neither draining nor dead. That has no other effect,
 /// and every release that can move voters applies it identically, so the correction does not wait
-/// for the end of an upgrade. The command must not be applied to a later catalog, where that node
+/// for the end of an upgrade. It must not be applied to a later catalog, where that node
 /// may be draining.
-pub(crate) fn spread_control_voters(catalog: &Catalog) -> Option<ControlOp> {
+pub(crate) fn spread_control_voters(catalog: &Catalog) -> Option<NodeRequest> {
     let is_due = catalog.supports_membership_changes()
         && has_majority_zone(catalog, &catalog.control_voters)
         && !has_majority_zone(catalog, &target_control_voters(catalog));
@@ -260,7 +259,7 @@ pub(crate) fn spread_control_voters(catalog: &Catalog) -> Option<ControlOp> {
         .flat_map(|zone| catalog.eligible_nodes(*zone));
     let (_, node) = is_due.then(|| eligible.find(|(node, _)| !catalog.is_dead(*node)))??;
     let name = node.name.clone();
-    Some(ControlOp::Nodes(Box::new(NodeRequest::Resume { name })))
+    Some(NodeRequest::Resume { name })
 }
 
 impl Catalog {
@@ -324,6 +323,7 @@ mod tests {
     use super::*;
     use crate::api::node_requests::NodeAdd;
     use crate::config::{NodeSeed, ZoneSeed};
+    use crate::control::ControlOp;
     use crate::control::apply::apply;
 
     fn seed(zones: u16, nodes: u64) -> ClusterSeed {
@@ -464,7 +464,8 @@ mod tests {
         let mut catalog = initial_catalog(&seed, 1, Policy::default(), 7, [0; 32], 9).unwrap();
         assert_eq!(spread_control_voters(&catalog), None, "voters cannot move");
         catalog.level = FeatureLevel::NEWEST;
-        if let Some(op) = spread_control_voters(&catalog) {
+        if let Some(request) = spread_control_voters(&catalog) {
+            let op = ControlOp::Nodes(Box::new(request));
             apply(&mut catalog, op).unwrap();
         }
         catalog

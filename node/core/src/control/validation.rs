@@ -1,7 +1,14 @@
-//! Checks that several catalog commands share.
+//! The checks and responses that several catalog commands share.
 
+use crate::api::request::Response;
 use crate::error::Error;
+use crate::ids::KeyspaceId;
 use crate::limits::NODE_NAME_BYTES_MAX;
+
+/// Placeholder response for internal commands such as progress reports, whose senders ignore the
+/// response. An existing variant is reused because nodes of earlier releases would not understand a
+/// dedicated one.
+pub(super) const ACK: Response = Response::KeyspaceCreated(KeyspaceId::CONTROL);
 
 pub(super) fn check_name(kind: &str, name: &str) -> Result<(), Error> {
     let allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');

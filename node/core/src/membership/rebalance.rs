@@ -246,7 +246,8 @@ impl Membership {
 /// waits until the whole log is applied.
 pub(crate) fn voter_correction(group: &Group, catalog: &Catalog) -> Option<ControlOp> {
     let is_idle = !group.has_work() && group.machine.applied() == group.log().last_entry_index();
-    is_idle.then(|| spread_control_voters(catalog))?
+    let request = spread_control_voters(catalog).filter(|_| is_idle)?;
+    Some(ControlOp::Nodes(Box::new(request)))
 }
 
 /// If this group's replicas are being moved and its Raft configuration now matches the catalog,

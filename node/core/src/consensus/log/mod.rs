@@ -30,7 +30,7 @@ use az::SaturatingAs;
 use meridian_storage::Engine;
 use raft::eraftpb::{ConfState, Entry, EntryType, HardState, Snapshot};
 
-use super::conf_change::can_bypass_voters;
+use super::conf_change::member_change::can_bypass_voters;
 use super::log_records::{
     RaftStateRecord, STATE_FORMAT, corruption_error, decode_entry, encode, encode_entry,
 };

@@ -11,101 +11,12 @@
 
 use std::collections::BTreeMap;
 
-use meridian_causal::ZoneId;
-
-use super::latency_model::{LatencyModel, RequestCounts, RequestPath};
+use super::latency_model::{LatencyModel, RequestPath};
 use crate::api::request_origin::RequestOrigin;
 use crate::catalog::wan_settings::ReadLeases;
 use crate::consensus::Group;
 use crate::ids::ReplicaId;
 use crate::node_context::NodeContext;
-
-/// Number of election timeouts after which a leader halves its counts of the writes from each zone.
-const DECAY_TIMEOUTS: usize = 10;
-
-/// Election timeouts that a leader waits before it transfers leadership to a zone with more writes.
-const MIN_TENURE_TIMEOUTS: usize = 20;
-
-/// Election timeouts that a leader outside the home zone waits before each attempt to transfer
-/// leadership to the home zone.
-const HOME_TRANSFER_TIMEOUTS: usize = 4;
-
-/// Minimum write count for a zone to attract leadership. Smaller counts are not significant.
-const WRITES_MIN: u64 = 32;
-
-/// Factor by which another zone's write count must exceed that of the leader's zone before
-/// leadership moves there.
-const WRITE_RATIO_MIN: u64 = 2;
-
-/// Decaying counts of the writes that a leader has received from each zone.
-#[derive(Debug, Default)]
-pub(crate) struct WriteLoadByZone {
-    writes: BTreeMap<ZoneId, u64>,
-    /// The writes, and the reads that a leader's lease would speed up, by their path.
-    requests: RequestCounts,
-    /// Ticks since this replica became leader, or since it last tried to move leadership to another
-    /// zone.
-    tenure_ticks: usize,
-    /// Ticks since the per-zone write counts were last halved.
-    ticks_since_decay: usize,
-}
-
-impl WriteLoadByZone {
-    pub(in crate::consensus) fn tick(&mut self) {
-        self.tenure_ticks = self.tenure_ticks.saturating_add(1);
-        self.ticks_since_decay = self.ticks_since_decay.saturating_add(1);
-    }
-
-    fn record_write(&mut self, zone: ZoneId, path: RequestPath) {
-        *self.requests.entry((zone, path)).or_default() += 1;
-        let writes = self.writes.entry(zone).or_default();
-        *writes = writes.saturating_add(1);
-    }
-
-    fn decay(&mut self, election_ticks: usize) {
-        if self.ticks_since_decay < election_ticks.saturating_mul(DECAY_TIMEOUTS) {
-            return;
-        }
-        self.ticks_since_decay = 0;
-        for writes in self.writes.values_mut().chain(self.requests.values_mut()) {
-            *writes /= 2;
-        }
-    }
-
-    /// Returns the zone that should lead instead of `own`, if there is one and this leader has led
-    /// long enough.
-    fn preferred_zone(
-        &self,
-        own: ZoneId,
-        home: Option<ZoneId>,
-        election_ticks: usize,
-        model: impl FnOnce() -> Option<LatencyModel>,
-    ) -> Option<ZoneId> {
-        let has_led_for =
-            |timeouts: usize| self.tenure_ticks >= election_ticks.saturating_mul(timeouts);
-        if let Some(home) = home {
-            return (home != own && has_led_for(HOME_TRANSFER_TIMEOUTS)).then_some(home);
-        }
-        if !has_led_for(MIN_TENURE_TIMEOUTS) {
-            return None;
-        }
-        let has_requests = self.requests.values().any(|count| *count > 0);
-        if has_requests && let Some(model) = model().filter(LatencyModel::has_distant_zones) {
-            return model.better_leader(own, &self.requests);
-        }
-        let own_writes = self.writes.get(&own).copied().unwrap_or(0);
-        let threshold = WRITES_MIN.max(own_writes.saturating_mul(WRITE_RATIO_MIN));
-        // A tie goes to the lowest zone id, so that the result is deterministic.
-        let busiest = self
-            .writes
-            .iter()
-            .filter(|(zone, _)| **zone != own)
-            .max_by_key(|(zone, writes)| (**writes, std::cmp::Reverse(**zone)));
-        busiest
-            .filter(|(_, writes)| **writes >= threshold)
-            .map(|(zone, _)| *zone)
-    }
-}
 
 impl Group {
     /// Counts a write or transaction for the zone of the node that received it from the client.
@@ -199,62 +110,5 @@ impl Group {
         if let Some(next) = candidate {
             self.raft.transfer_leader(next.0);
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    const TICKS: usize = 10;
-    const A: ZoneId = ZoneId(1);
-    const B: ZoneId = ZoneId(2);
-    const C: ZoneId = ZoneId(3);
-
-    fn write_load(tenure: usize, writes: &[(ZoneId, u64)]) -> WriteLoadByZone {
-        WriteLoadByZone {
-            writes: writes.iter().copied().collect(),
-            tenure_ticks: tenure * TICKS,
-            ..WriteLoadByZone::default()
-        }
-    }
-
-    #[test]
-    fn zone_with_twice_as_many_writes_is_preferred() {
-        let preferred = |writes: &[(ZoneId, u64)]| {
-            write_load(MIN_TENURE_TIMEOUTS, writes).preferred_zone(A, None, TICKS, || None)
-        };
-        assert_eq!(preferred(&[(A, 50), (B, 100)]), Some(B));
-        assert_eq!(preferred(&[(A, 50), (B, 99)]), None);
-        assert_eq!(preferred(&[(B, WRITES_MIN - 1)]), None);
-        assert_eq!(preferred(&[(B, 70), (C, 70)]), Some(B));
-    }
-
-    #[test]
-    fn write_load_is_ignored_until_the_minimum_tenure_has_passed() {
-        let early = write_load(MIN_TENURE_TIMEOUTS - 1, &[(B, 1_000)]);
-        assert_eq!(early.preferred_zone(A, None, TICKS, || None), None);
-    }
-
-    #[test]
-    fn home_zone_is_preferred_regardless_of_write_load() {
-        let busy = write_load(MIN_TENURE_TIMEOUTS, &[(C, 1_000)]);
-        assert_eq!(busy.preferred_zone(A, Some(B), TICKS, || None), Some(B));
-        assert_eq!(busy.preferred_zone(B, Some(B), TICKS, || None), None);
-        assert_eq!(
-            write_load(1, &[]).preferred_zone(A, Some(B), TICKS, || None),
-            None
-        );
-    }
-
-    #[test]
-    fn write_counts_halve_after_the_decay_interval() {
-        let mut load = write_load(0, &[(B, 64)]);
-        load.ticks_since_decay = DECAY_TIMEOUTS * TICKS - 1;
-        load.decay(TICKS);
-        assert_eq!(load.writes[&B], 64);
-        load.tick();
-        load.decay(TICKS);
-        assert_eq!(load.writes[&B], 32);
     }
 }

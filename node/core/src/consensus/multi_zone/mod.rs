@@ -21,43 +21,20 @@
 mod ack_all;
 pub(super) mod latency_model;
 mod leader_placement;
+pub(super) mod state;
+mod write_load;
 mod zone_lag;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use meridian_causal::ZoneId;
-use raft::eraftpb::Entry;
 
 use super::Group;
-use crate::api::inputs_outputs::{Observation, Outputs};
-use crate::catalog::{AckRequirement, Catalog, OnZoneLoss};
-use crate::config::{BugSwitch, InjectedBugs};
-use crate::ids::{GroupId, NodeId, ReplicaId};
-use crate::store::write_times::WriteTimes;
-use leader_placement::WriteLoadByZone;
-
-/// The zone layout, acknowledgment policy and write load of a group that spans zones.
-#[derive(Debug, Default)]
-pub(crate) struct MultiZoneState {
-    /// The zone of each node.
-    node_zones: BTreeMap<NodeId, ZoneId>,
-    /// The zones of the keyspace.
-    pub(super) keyspace_zones: Vec<ZoneId>,
-    pub(super) ack: AckRequirement,
-    pub(super) on_zone_loss: OnZoneLoss,
-    pub(super) home: Option<ZoneId>,
-    /// Ticks until the leader may again propose to change the set of degraded zones, which are
-    /// those that `ack = all` writes do not wait for.
-    pub(super) degrade_retry_ticks: usize,
-    pub(super) write_load: WriteLoadByZone,
-    /// The times of entries that this replica compacted as leader while a zone was missing them.
-    compacted_times: WriteTimes,
-    /// The index and term of each log entry in the batch that is being written. Used only to report
-    /// to the simulator's checkers when the entries are durable.
-    unreported_entries: Vec<(u64, u64)>,
-    /// Enables a deliberate bug for tests: commits do not wait for other zones.
-    commit_in_one_zone: BugSwitch,
-}
+use crate::catalog::Catalog;
+use crate::config::InjectedBugs;
+use crate::ids::{GroupId, ReplicaId};
+use state::MultiZoneState;
+use write_load::WriteLoadByZone;
 
 impl GroupId {
     /// Whether this is a data group with voters in several zones. False for the control group,
@@ -193,25 +170,5 @@ impl Group {
             let persisted = self.raft.raft.raft_log.persisted;
             self.raft.raft.raft_log.commit_to(persisted);
         }
-    }
-}
-
-impl MultiZoneState {
-    pub(super) fn zone_of(&self, replica: ReplicaId) -> Option<ZoneId> {
-        self.node_zones.get(&replica.node()).copied()
-    }
-
-    /// Records the entries that the current batch appends to the log, for `report_durable`.
-    pub(super) fn record_entries(&mut self, entries: &[Entry]) {
-        let positions = entries.iter().map(|entry| (entry.index, entry.term));
-        self.unreported_entries.extend(positions);
-    }
-
-    /// Reports to the simulator's checkers that the log entries passed to `record_entries` are
-    /// durable. Called once their write batch is written.
-    pub(super) fn report_durable(&mut self, group: GroupId, out: &mut Outputs) {
-        let entries = std::mem::take(&mut self.unreported_entries).into_iter();
-        let durable = entries.map(|(index, term)| Observation::Durable { group, index, term });
-        out.observations.extend(durable);
     }
 }
