@@ -51,7 +51,9 @@ BUILD_SHIPPED = $(CARGO_BUILD) $(if $(filter dev,$(PROFILE)),--workspace,-p meri
 help: ## List the targets
 	@sed -n -E 's/^##@ (.*)/\n\1/p; s/^([a-z-]+):.*## /  \1\t/p' $(MAKEFILE_LIST) | expand -t 20
 
-demo: binaries ## Start three zones on this machine and open a prompt
+# The dev profile optimizes the core for the simulator's sake, which takes minutes. Other targets reuse all but the core and the server.
+demo: ## Start three zones on this machine and open a prompt
+	@$(BUILD_SHIPPED) --config profile.dev.package.meridian-core.opt-level=0
 	@$(BIN_DIR)/kv demo
 
 tour: binaries ## Run a scripted tour on real data: a partition, conflicts, their resolution, a killed node

@@ -140,7 +140,6 @@ compile() {
 IFS=$'\x1f' read -r -a FLAGS <<<"$FLAGS_JOINED"
 compile "$1"
 touch "$BUILD/done/$(basename "$1")"
-echo "rocksdb: $(ls "$BUILD/done" | wc -l) of $(ls "$BUILD"/lists/{unit??,version} | wc -l) parts" >&2
 UNIT
 
 all_flags=("${flags[@]}" "-I$crate/rocksdb/include" "-I$crate/rocksdb" "-I$crate" "-I$lz4" "-I$zstd")
@@ -150,12 +149,20 @@ if [[ -z $jobs ]]; then
     by_memory=$(awk '/MemAvailable/ { n = int($2 / 1500000); print (n < 1) ? 1 : n }' /proc/meminfo)
     [[ $by_memory -lt $jobs ]] && jobs=$by_memory
 fi
-say "compiling $rocksdb_version in $units units, $jobs at a time (once; about 5 minutes of one core, and as much again for Meridian itself)"
+say "compiling $rocksdb_version in $units units, $jobs at a time (once; 5 to 15 minutes of one core)"
 started=$SECONDS
 echo "$crate/build_version.cc" >"$build/lists/version"
 COMPILER=$cxx BUILD=$build FLAGS_JOINED=$(IFS=$'\x1f'; echo "${all_flags[*]}")
 export COMPILER BUILD FLAGS_JOINED
-printf '%s\0' "$build"/lists/* | xargs -0 -n 1 -P "$jobs" bash "$build/unit.sh" >&2
+parts=("$build"/lists/*)
+# A part takes a minute or more, so the progress is printed at fixed intervals. The loop holds neither the lock nor our output.
+for ((waited = 1; ; waited++)); do
+    sleep 1
+    [[ -d $build && ! -e $build/compiled ]] || break
+    ((waited % 20)) || say "$(find "$build/done" -type f | wc -l) of ${#parts[@]} parts after $((SECONDS - started)) s"
+done >&2 9>&- &
+printf '%s\0' "${parts[@]}" | xargs -0 -n 1 -P "$jobs" bash "$build/unit.sh" >&2
+touch "$build/compiled"
 
 result=$build/result
 mkdir "$result"
