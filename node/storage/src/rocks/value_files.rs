@@ -104,25 +104,13 @@ impl DiskValueFiles {
     fn open_file(&self, number: u32) -> Result<File, StorageError> {
         let path = self.path(number);
         let file = File::options().read(true).write(true).open(&path);
-        file.map_err(|error| read_error("open", &path, &error))
+        file.map_err(|error| errors::from_read("open", &path, &error))
     }
 }
 
 // Lock poisoning can be ignored, because nothing panics while a lock is held.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-/// Converts the error of opening or reading a value file. A missing or truncated file and an
-/// unreadable sector are corruption. All other failures are I/O errors.
-fn read_error(action: &str, path: &Path, error: &std::io::Error) -> StorageError {
-    let is_bad_sector = error.raw_os_error() == Some(rustix::io::Errno::IO.raw_os_error());
-    if !is_bad_sector && !matches!(error.kind(), ErrorKind::NotFound | ErrorKind::UnexpectedEof) {
-        return errors::from_io(action, path, error);
-    }
-    StorageError::Corruption {
-        detail: format!("cannot {action} {}: {error}", path.display()),
-    }
 }
 
 /// Parses the number from a file name such as `000012.values`.
@@ -198,7 +186,7 @@ impl ValueFileBackend for DiskValueFiles {
 
     fn read(&self, number: u32, offset: u64, into: &mut [u8]) -> Result<(), StorageError> {
         let read = self.file_handle(number)?.read_exact_at(into, offset);
-        read.map_err(|error| read_error("read", &self.path(number), &error))
+        read.map_err(|error| errors::from_read("read", &self.path(number), &error))
     }
 
     fn remove(&self, number: u32) {
@@ -228,12 +216,5 @@ mod tests {
         assert!(matches!(error(Errno::NOSPC), StorageError::DiskFull { .. }));
         assert!(matches!(error(Errno::DQUOT), StorageError::DiskFull { .. }));
         assert!(matches!(error(Errno::IO), StorageError::Io { .. }));
-    }
-
-    #[test]
-    fn bad_sector_is_corruption_but_descriptor_exhaustion_is_not() {
-        let error = |errno: Errno| read_error("read", Path::new("file"), &errno.into());
-        assert!(matches!(error(Errno::IO), StorageError::Corruption { .. }));
-        assert!(matches!(error(Errno::MFILE), StorageError::Io { .. }));
     }
 }

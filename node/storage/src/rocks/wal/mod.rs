@@ -122,7 +122,7 @@ fn read_file(path: &Path) -> Result<Vec<u8>, StorageError> {
             let detail = format!("{} is missing", path.display());
             return StorageError::Corruption { detail };
         }
-        errors::from_io("read", path, &error)
+        errors::from_read("read", path, &error)
     })
 }
 
