@@ -5,12 +5,13 @@
 //! therefore the one that accepts a TCP connection first: load delays a node's responses, but not
 //! the kernel's TCP handshake.
 
+use std::net::SocketAddr;
 use std::time::Duration;
 
-use futures::future::join_all;
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use meridian_proto::admin::v1 as wire;
-use tokio::net::{TcpStream, lookup_host};
+use meridian_tls::resolve;
+use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::admin::NodeAdmin;
@@ -34,7 +35,7 @@ const ZONE_STAGGER_DELAY: Duration = Duration::from_secs(1);
 /// Endpoints that accept a connection within this time of each other count as equally near.
 const LATENCY_TOLERANCE: Duration = Duration::from_millis(15);
 
-/// Timeout of a DNS lookup.
+/// How long the other endpoints' names may take to resolve after the first one.
 const LOOKUP_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// Requests the topology from the known nodes and the endpoints, trying each at most once.
@@ -70,9 +71,8 @@ pub(crate) async fn discover_initial(
     let mut stagger_delay = STAGGER_DELAY;
     if selects_zone && addresses.len() > 1 {
         stagger_delay = ZONE_STAGGER_DELAY;
-        let nearest = find_nearest(&addresses)
-            .await
-            .map(|index| addresses.remove(index));
+        let nearest = timeout(time_limit, find_nearest(&addresses)).await;
+        let nearest = nearest.ok().flatten().map(|index| addresses.remove(index));
         addresses.splice(0..0, nearest);
     }
     let request = StaggeredRequest {
@@ -132,13 +132,7 @@ async fn fetch_data_zone_topology(
 /// addresses, the lowest index wins.
 async fn find_nearest(addresses: &[NodeAddress]) -> Option<usize> {
     // Resolve all host names first, because DNS latency is unrelated to the distance to a node.
-    let lookups = addresses.iter().map(|address| async {
-        let resolved = timeout(LOOKUP_TIME_MAX, lookup_host(&address.addr)).await;
-        resolved.ok()?.ok().map(Iterator::collect::<Vec<_>>)
-    });
-    let resolved = join_all(lookups).await;
-    let resolved = resolved.into_iter().enumerate();
-    let connecting = resolved.filter_map(|(index, addrs)| Some((index, addrs?)));
+    let connecting = resolve_all(addresses).await.into_iter();
     let connecting = connecting.map(|(index, addrs)| async move {
         let connected = TcpStream::connect(addrs.as_slice()).await;
         connected.ok().map(|_stream| index)
@@ -157,6 +151,27 @@ async fn find_nearest(addresses: &[NodeAddress]) -> Option<usize> {
     // A timeout is the expected outcome here, not an error.
     drop(timeout(LATENCY_TOLERANCE, others).await);
     Some(nearest)
+}
+
+/// Returns the socket addresses of those of `addresses` that resolve, each with its index.
+async fn resolve_all(addresses: &[NodeAddress]) -> Vec<(usize, Vec<SocketAddr>)> {
+    let lookups = addresses
+        .iter()
+        .enumerate()
+        .map(|(index, address)| async move {
+            let (host, port) = address.addr.rsplit_once(':')?;
+            let port = port.parse().ok()?;
+            let found = resolve(host).await.ok()?.into_iter();
+            Some((index, found.map(|ip| SocketAddr::new(ip, port)).collect()))
+        });
+    let lookups: FuturesUnordered<_> = lookups.collect();
+    let mut lookups = lookups.filter_map(std::future::ready);
+
+    let mut resolved = Vec::from_iter(lookups.next().await);
+    let others = lookups.take_until(sleep(LOOKUP_TIME_MAX));
+    resolved.extend(others.collect::<Vec<_>>().await);
+    resolved.sort_unstable();
+    resolved
 }
 
 /// A topology request that is sent to several addresses at staggered times.

@@ -17,7 +17,7 @@ use std::time::Duration;
 use futures::future::{BoxFuture, poll_fn};
 use futures::{StreamExt as _, stream};
 use http_body_util::{BodyStream, StreamBody};
-use meridian_tls::{Dialer as TlsDialer, connect_plain, connector};
+use meridian_tls::{Dialer as TlsDialer, connect_plain, connector, resolve};
 use tokio::sync::OnceCell;
 use tokio::time::timeout;
 use tonic::body::Body;
@@ -32,7 +32,8 @@ use crate::server_identity::{HandshakeResult, ServerIdentity, handshake};
 
 /// Timeout for connecting and receiving the server's identity, which takes one more round trip than
 /// connecting alone.
-const HANDSHAKE_TIME_MAX: Duration = CONNECT_TIME_MAX.saturating_add(Duration::from_secs(1));
+pub(crate) const HANDSHAKE_TIME_MAX: Duration =
+    CONNECT_TIME_MAX.saturating_add(Duration::from_secs(1));
 
 /// The calls that may be sent to a node that has not joined a cluster yet. They are read-only, and
 /// they report why the node has not joined.
@@ -57,6 +58,8 @@ struct SingleUseChannel {
     channel: transport::Channel,
     /// Whether the connection has closed. It is set when tonic tries to reconnect.
     is_closed: Arc<AtomicBool>,
+    /// Set once the host name has been resolved.
+    is_resolved: OnceCell<()>,
     identity: OnceCell<ServerIdentity>,
 }
 
@@ -100,8 +103,18 @@ impl Dialer {
         SingleUseChannel {
             channel,
             is_closed,
+            is_resolved: OnceCell::new(),
             identity: OnceCell::new(),
         }
+    }
+
+    /// Waits until the host name is resolved, so that a slow name server uses the request's time
+    /// instead of the shorter limits of connecting.
+    async fn await_lookup(&self, connection: &SingleUseChannel) -> Result<(), Status> {
+        let host = self.endpoint.uri().host().unwrap_or_default();
+        let look_up = || async { resolve(host).await.map(drop) };
+        let resolved = connection.is_resolved.get_or_try_init(look_up).await;
+        resolved.copied().map_err(not_sent_status)
     }
 
     /// Returns a channel that calls `connect` until it has succeeded once. Any later attempt fails
@@ -201,6 +214,7 @@ impl VerifiedChannel {
         request: Request<Body>,
     ) -> Result<Response<Body>, Status> {
         let is_diagnostic = DIAGNOSTIC_CALLS.contains(&request.uri().path());
+        self.dialer.await_lookup(connection).await?;
         self.verify(connection, is_diagnostic).await?;
         let mut channel = connection.channel.clone();
         let sent = async {

@@ -4,12 +4,13 @@
 use std::error::Error;
 use std::future::Future;
 use std::io;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
 use http::Uri;
 use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::client::legacy::connect::dns::Name;
 use hyper_util::rt::TokioIo;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{Resumption, verify_server_cert_signed_by_trust_anchor};
@@ -35,6 +36,7 @@ use crate::credentials::Credentials;
 use crate::diagnostic_stream::DiagnosticStream;
 use crate::handshake_error::HandshakeError;
 use crate::identity::{self, Role};
+use crate::name_lookup::resolve;
 use crate::provider;
 use crate::reload::CertReloader;
 
@@ -106,7 +108,11 @@ pub async fn connect_plain(authority: &str) -> io::Result<TcpStream> {
     let uri: Uri = format!("http://{authority}")
         .parse()
         .map_err(io::Error::other)?;
-    let mut connector = HttpConnector::new();
+    let resolver = tower::service_fn(|name: Name| async move {
+        let addresses = resolve(name.as_str()).await?.into_iter();
+        io::Result::Ok(addresses.map(|address| SocketAddr::new(address, 0)))
+    });
+    let mut connector = HttpConnector::new_with_resolver(resolver);
     connector.set_connect_timeout(Some(CONNECT_TIMEOUT));
     connector.set_nodelay(true);
     let connected = connector.oneshot(uri).await;

@@ -33,6 +33,7 @@ mod handshake_error;
 #[cfg(feature = "authority")]
 mod host_names;
 mod identity;
+mod name_lookup;
 mod own_cert_check;
 mod parse_error_redaction;
 mod pem;
@@ -46,6 +47,7 @@ pub use diagnostic_stream::DiagnosticStream;
 pub use dial::{Dialer, connect_plain, connector};
 pub use handshake_error::HandshakeError;
 pub use identity::{Identity, Role};
+pub use name_lookup::resolve;
 pub use parse_error_redaction::{format_parse_error, redact_parse_error};
 pub use reload::{CertReloader, ReloadOutcome};
 
