@@ -1,5 +1,5 @@
 //! Simulator tests for a partial network partition: one or two nodes cannot exchange messages with
-//! other zones, and the cluster is otherwise healthy.
+//! other zones, or the link between two zones is cut, and the cluster is otherwise healthy.
 //!
 //! Acknowledged writes must reach every zone within seconds, and all clients must be served.
 
@@ -14,8 +14,12 @@ use meridian_core::config::{BugSwitch, InjectedBugs};
 const CONVERGENCE_TIMEOUT_NS: u64 = 30 * SEC;
 
 fn run_seed(seed: u64, mode: Mode, injected_bugs: InjectedBugs) -> RunReport {
+    run_on(Topology::THREE_BY_THREE, seed, mode, injected_bugs)
+}
+
+fn run_on(topology: Topology, seed: u64, mode: Mode, injected_bugs: InjectedBugs) -> RunReport {
     let options = RunOptions {
-        topology: Some(Topology::THREE_BY_THREE),
+        topology: Some(topology),
         injected_bugs,
         ..RunOptions::plain(seed, 15, mode)
     };
@@ -49,4 +53,18 @@ fn partitioned_node_without_a_relay_is_detected() {
         let mut reports = (1..10).map(|seed| run_seed(seed, mode, injected_bugs));
         assert!(reports.any(|report| report.violation.is_some()), "{mode:?}");
     }
+}
+
+/// Zones of one node have no partial partition other than a cut link.
+#[test]
+fn cut_link_between_two_zones_is_survived_only_with_a_relay() {
+    let no_relays = InjectedBugs {
+        no_relays: BugSwitch::ON,
+        ..InjectedBugs::default()
+    };
+    let run = |seed, bugs| run_on(Topology::THREE_BY_ONE, seed, Mode::Sync, bugs);
+
+    let needs_relay = (1..40).find(|seed| run(*seed, no_relays).violation.is_some());
+    let report = run(needs_relay.unwrap(), InjectedBugs::default());
+    assert_eq!(report.failure_line(), None);
 }

@@ -94,7 +94,7 @@ async fn partition_is_reported_on_both_sides_with_the_replication_backlog() {
 }
 
 #[tokio::test]
-async fn zone_that_cannot_send_to_the_leaders_reports_not_serving() {
+async fn zone_that_cannot_send_to_any_other_reports_not_serving() {
     let cluster = Cluster::start(&[1, 1, 1], &["--allow-fault-injection"]);
     let request = admin::KeyspaceCreateRequest {
         name: "ledger".into(),
@@ -114,6 +114,7 @@ async fn zone_that_cannot_send_to_the_leaders_reports_not_serving() {
     });
     led.await.unwrap();
     block(&cluster, "b", "a", true).await;
+    block(&cluster, "b", "c", true).await;
     let rejected = eventually(async || {
         let status = status(&cluster, 1).await;
         let reasons = status

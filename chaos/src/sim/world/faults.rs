@@ -368,8 +368,7 @@ impl World {
         if self.backups.is_some() {
             self.queue.after(0, Event::WakeBackup);
         }
-        self.queue
-            .after(super::liveness::POLL_NS, Event::PollLiveness);
+        self.queue.after(self.poll_ns(), Event::PollLiveness);
         Ok(())
     }
 }

@@ -6,6 +6,9 @@
 //!
 //! Sometimes a node in a second zone is partitioned too. Neither of the two zones can then report
 //! which of its nodes the other zone can reach.
+//!
+//! In other runs the whole link between two zones stays cut, in one direction or in both. Both still
+//! reach a third zone, so every zone must serve writes and linearizable reads of every shard.
 
 use meridian_core::catalog::feature_level::FeatureLevel;
 use rand::rngs::SmallRng;
@@ -21,6 +24,9 @@ const ONE_ZONE_SHARE: f64 = 0.3;
 /// Fraction of runs in which two nodes are partitioned.
 const TWO_NODES_SHARE: f64 = 0.25;
 
+/// Fraction of partial partitions that cut the link between two zones, where a third one exists.
+const ZONE_LINK_SHARE: f64 = 0.35;
+
 /// Directed network links, as pairs of sender and receiver.
 type DirectedLinks = Vec<(usize, usize)>;
 
@@ -31,6 +37,62 @@ impl World {
         if !self.scenario.ends_partitioned || !self.can_keep_control_quorum() {
             return;
         }
+
+        match self.choose_zone_link() {
+            Some(links) => {
+                self.for_links(&links, Network::block);
+                self.liveness.cut_links = links;
+            }
+            None => self.cut_off_nodes(),
+        }
+
+        if self.trace.is_enabled() {
+            let now = self.queue.now();
+            self.trace.record(
+                now,
+                format_args!("stays cut: {:?}", self.liveness.cut_links),
+            );
+        }
+    }
+
+    /// Returns the links between two zones, if this run is to cut them. Raising the feature level and
+    /// joining need direct links, so neither may be outstanding.
+    fn choose_zone_link(&self) -> Option<DirectedLinks> {
+        let mut rng = RngStreams::new(self.scenario.seed).stream("cut-link", 0);
+        let topology = self.scenario.topology;
+        let mut zones: Vec<usize> = (0..usize::from(topology.zones)).collect();
+        zones.retain(|zone| !self.nodes_in(*zone).is_empty());
+
+        let members = || (0..self.nodes.len()).filter(|node| self.is_member(*node));
+        let knows_all = |node| {
+            self.catalog_of(node).is_some_and(|catalog| {
+                catalog.level == FeatureLevel::NEWEST
+                    && members().all(|other| catalog.nodes.contains_key(&self.node_id_of(other)))
+            })
+        };
+        if zones.len() < 3 || !rng.chance(ZONE_LINK_SHARE) || !members().all(knows_all) {
+            return None;
+        }
+
+        let from = zones.swap_remove(rng.index(zones.len()));
+        let to = zones.swap_remove(rng.index(zones.len()));
+        let mut links = DirectedLinks::new();
+        for sender in topology.nodes_of(from) {
+            links.extend(topology.nodes_of(to).map(|receiver| (sender, receiver)));
+        }
+        if rng.chance(0.5) {
+            links.extend(
+                links
+                    .clone()
+                    .into_iter()
+                    .map(|(sender, receiver)| (receiver, sender)),
+            );
+        }
+        Some(links)
+    }
+
+    /// Cuts one or two nodes off from other zones.
+    fn cut_off_nodes(&mut self) {
         let mut rng = RngStreams::new(self.scenario.seed).stream("cut-off", 0);
         let zones = 0..usize::from(self.scenario.topology.zones);
         let mut zones: Vec<usize> = zones
@@ -46,13 +108,6 @@ impl World {
             }
             self.for_links(&links, Network::block);
             self.liveness.cut_links.extend(links);
-        }
-        if self.trace.is_enabled() {
-            let now = self.queue.now();
-            self.trace.record(
-                now,
-                format_args!("stays cut: {:?}", self.liveness.cut_links),
-            );
         }
     }
 

@@ -13,6 +13,8 @@ pub type RelayRoutes = BTreeMap<NodeId, NodeId>;
 pub struct PeerRoutes {
     /// The relay for each unreachable node that has one.
     pub relays: RelayRoutes,
+    /// Whether some relay is in neither this node's zone nor that of its destination.
+    pub uses_third_zone: bool,
     /// The nodes that neither this node nor a relay can reach. They may still be running, so this
     /// set only guides the choice among replicas, and no guarantee depends on it.
     pub down: BTreeSet<NodeId>,

@@ -1,5 +1,4 @@
-//! Relays messages for an unreachable node through a node that can reach it, in either the sender's
-//! or the receiver's zone.
+//! Relays messages for an unreachable node through a node that can reach it.
 //!
 //! Without this, a node that loses its links to the other zones would stop replicating its groups'
 //! writes to them, and its mirrors and followers would fall behind for as long as the failure
@@ -17,9 +16,8 @@
 //! If two nodes are each partitioned from the other's zone, a message passes through two relays:
 //! n1's neighbour reaches the other zone, and knows which node there reaches n4.
 //!
-//! Messages are never relayed through a third zone, so two zones that cannot reach each other stay
-//! partitioned. Replication has its own path for that case (protocol rule 10), and a partition that
-//! an operator has created stays in effect.
+//! A node of a third zone relays only if neither the sender's nor the receiver's zone has a relay,
+//! which is the case when the link between the two zones is cut, or a node is cut off from its own zone.
 //!
 //! Relaying is not reliable. Like a link, it can lose, duplicate and reorder messages.
 //!
@@ -59,21 +57,28 @@ fn compute_routes(
     ineligible: &UnhealthyNodes,
 ) -> RelayRoutes {
     let route = |to: NodeId| {
-        let candidates = relay_candidates(catalog, own, to, reachability);
+        let mut candidates = relay_candidates(catalog, own, to, reachability);
+        if candidates.is_empty() {
+            let nodes = catalog.nodes.keys().copied();
+            candidates.extend(nodes.filter(|node| reachability.can_peer_reach(*node, to)));
+        }
         Some((to, choose_relay(&candidates, to, ineligible)?))
     };
     reachability.unreachable_nodes().filter_map(route).collect()
 }
 
-/// Returns the nodes that can relay messages from `own` to the unreachable node `to`.
+fn zone_of(catalog: &Catalog, node: NodeId) -> Option<ZoneId> {
+    catalog.nodes.get(&node).map(|record| record.zone)
+}
+
+/// Returns the nodes of their own zones that can relay messages from `own` to the unreachable node `to`.
 fn relay_candidates(
     catalog: &Catalog,
     own: NodeId,
     to: NodeId,
     reachability: &Reachability,
 ) -> Vec<NodeId> {
-    let zone_of = |node| catalog.nodes.get(&node).map(|record| record.zone);
-    let (Some(own_zone), Some(target_zone)) = (zone_of(own), zone_of(to)) else {
+    let (Some(own_zone), Some(target_zone)) = (zone_of(catalog, own), zone_of(catalog, to)) else {
         return Vec::new();
     };
     let nodes = |zone: ZoneId| {
@@ -142,7 +147,15 @@ impl Membership {
         let silent = self.reachability.silent_nodes(node.now);
         let silent = silent.chain(self.stopped_until_ns.keys().copied());
         let down = silent.filter(|other| !has_working_relay(other)).collect();
-        let routes = PeerRoutes { relays, down };
+        let zone = |other: NodeId| zone_of(&node.catalog, other);
+        let is_third_zone = |(to, via): (&NodeId, &NodeId)| {
+            ![zone(*to), zone(node.config.node)].contains(&zone(*via))
+        };
+        let routes = PeerRoutes {
+            uses_third_zone: relays.iter().any(is_third_zone),
+            relays,
+            down,
+        };
         if *node.routes != routes {
             tracker.set_routes(node, Arc::new(routes));
             tracker.out.peer_routes = Some(Arc::clone(&node.routes));

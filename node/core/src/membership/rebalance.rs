@@ -170,11 +170,11 @@ impl Membership {
             let is_connected = *peer == node.config.node || reachability.is_reachable(*peer);
             Some(record.zone) == zone && is_connected
         });
-        if !reaches_zone && node.routes.relays.contains_key(&other) {
-            return reachability.has_relayed(other);
-        }
+        let is_relayed = !reaches_zone && node.routes.relays.contains_key(&other);
+
         let mut peers = nodes.keys();
         peers.any(|peer| reachability.can_peer_reach(*peer, other))
+            || is_relayed && reachability.has_relayed(other)
     }
 
     /// Returns the catalog commands that should now mark nodes as dead or alive, or end their holds.

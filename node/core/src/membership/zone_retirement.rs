@@ -115,6 +115,15 @@ impl Membership {
             return Ok(());
         };
         let unreachable_ms = |zone: ZoneId| {
+            let is_in_zone = |id| {
+                catalog
+                    .nodes
+                    .get(id)
+                    .is_some_and(|record| record.zone == zone)
+            };
+            if node.routes.relays.keys().any(is_in_zone) {
+                return 0;
+            }
             let nodes = catalog.nodes.iter().filter(|(_, node)| node.zone == zone);
             let durations = nodes.map(|(id, _)| self.reachability.unreachable_ms(*id, now));
             durations.min().unwrap_or(0)

@@ -143,7 +143,7 @@ impl RequestTracker {
 }
 
 impl NodeContext {
-    pub(super) fn is_in_own_zone(&self, node: NodeId) -> bool {
+    pub(crate) fn is_in_own_zone(&self, node: NodeId) -> bool {
         let record = self.catalog.nodes.get(&node);
         record.is_some_and(|record| record.zone == self.zone())
     }

@@ -179,6 +179,24 @@ fn sync_writes_reach_all_zones_whichever_node_is_partitioned() {
     }
 }
 
+/// The node may lead a shard of which its neighbours have no replica.
+#[test]
+fn sync_writes_succeed_beside_a_node_that_is_cut_off_from_its_zone() {
+    for node in [0, 2] {
+        let mut world = new_cluster(policy_for(Mode::Sync));
+        let mut outbound = links_to_zone([node], 0);
+        outbound.remove(&(node, node));
+        world.blocked_links = outbound.union(&reversed(&outbound)).copied().collect();
+        world.run(RECOVERY_MS);
+
+        let keys = write_keys(&mut world, 0);
+        world.run(RECOVERY_MS);
+        for zone in 0..ZONES {
+            assert_eq!(missing_keys(&mut world, zone, &keys), [""; 0], "{node}");
+        }
+    }
+}
+
 #[test]
 fn fully_partitioned_zone_stays_isolated_and_keeps_its_leaders() {
     let mut world = new_cluster(policy_for(Mode::Async));
@@ -217,16 +235,14 @@ fn partitioned_node_with_an_empty_disk_recovers_all_data() {
     }
 }
 
-/// When two zones are partitioned from each other, a third zone that reaches both does not relay
-/// their messages, so the partition remains.
 #[test]
-fn third_zone_does_not_relay_between_two_partitioned_zones() {
+fn third_zone_relays_between_two_partitioned_zones() {
     let mut world = new_cluster(policy_for(Mode::Snapshot));
     let outbound = links_to_zone(nodes_of(0), 1);
     world.blocked_links = outbound.union(&reversed(&outbound)).copied().collect();
     let keys = write_keys(&mut world, 0);
     world.run(20_000);
-    assert_eq!(missing_keys(&mut world, 1, &keys), keys);
+    assert_eq!(missing_keys(&mut world, 1, &keys), [""; 0]);
     assert_eq!(missing_keys(&mut world, 2, &keys), [""; 0]);
 }
 

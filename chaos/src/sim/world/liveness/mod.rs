@@ -16,7 +16,7 @@
 //!
 //! Failure to converge within the time limit is a liveness violation.
 //!
-//! Some runs converge twice, the first time with one node still partitioned (`partial_partition`).
+//! Some runs converge twice, the first time with some links still cut (`partial_partition`).
 //! Some runs then skip hours, of which only a moment each is simulated, until every op id
 //! (idempotency key) has expired. Every zone must then accept writes to every shard again: however
 //! wrong the clocks were during the run, no shard may treat current op id timestamps as too old.
@@ -41,7 +41,7 @@ use crate::sim::transact::anomaly_checks::check_transactions;
 use crate::sim::violation::{CheckerResult, Violation};
 
 /// The interval between two convergence checks.
-pub(super) const POLL_NS: u64 = 400 * MS;
+const POLL_NS: u64 = 400 * MS;
 
 /// How long a change of the replication policy may take to finish by itself after a zone's disks
 /// were lost, before the operator cancels it.
@@ -147,6 +147,15 @@ impl LivenessState {
 }
 
 impl World {
+    /// Returns the time that a round of probes has. A relayed message crosses two links instead of one.
+    pub(super) const fn poll_ns(&self) -> u64 {
+        if self.liveness.cut_links.is_empty() {
+            POLL_NS
+        } else {
+            2 * POLL_NS
+        }
+    }
+
     pub(super) fn poll_liveness(&mut self) -> CheckerResult {
         let now = self.queue.now();
         if now - self.liveness.started_at > CLOCK_REPAIR_NS {
@@ -167,7 +176,7 @@ impl World {
                 self.liveness.phase = next;
                 self.liveness.started_at = now;
                 self.liveness.test_writes.clear();
-                self.queue.after(POLL_NS, Event::PollLiveness);
+                self.queue.after(self.poll_ns(), Event::PollLiveness);
                 return self.send_probes();
             }
             self.check_users()?;
@@ -190,7 +199,7 @@ impl World {
                 Violation::new("liveness", now, message).with_details(self.describe_groups())
             );
         }
-        self.queue.after(POLL_NS, Event::PollLiveness);
+        self.queue.after(self.poll_ns(), Event::PollLiveness);
         self.send_probes()
     }
 

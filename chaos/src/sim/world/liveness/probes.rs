@@ -10,7 +10,7 @@ use meridian_core::api::request::{
 use meridian_core::api::write::WriteIntent;
 use meridian_core::ids::{KeyspaceId, RequestId, ShardId};
 
-use super::{ConvergenceProbe, LivenessStage, POLL_NS, ZoneShard};
+use super::{ConvergenceProbe, LivenessStage, ZoneShard};
 use crate::sim::client::build_request;
 use crate::sim::history::{ClientAction, Operation, OperationOutcome};
 use crate::sim::violation::CheckerResult;
@@ -181,7 +181,7 @@ impl World {
         let Some(machine) = self.nodes.get(node) else {
             return Ok(());
         };
-        let deadline_ns = machine.clock.now(self.queue.now()).mono_ns + POLL_NS;
+        let deadline_ns = machine.clock.now(self.queue.now()).mono_ns + self.poll_ns();
         self.push_input(
             node,
             core,
