@@ -2,6 +2,7 @@
 //! that break each rule of the `sync` fast paths.
 
 mod follower_commit;
+mod leader_balance;
 mod links;
 mod quorum_reads;
 mod read_leases;

@@ -9,6 +9,7 @@ pub mod feature_level;
 pub mod grant_policy;
 mod keyspace_alter;
 pub mod keyspace_settings;
+mod leader_balance;
 pub mod lease_grace_period;
 pub mod lease_transfer;
 pub mod membership;

@@ -62,7 +62,9 @@ impl Membership {
         let mut transfers_left = LEADER_TRANSFERS_MAX.saturating_sub(in_progress.count());
         for id in awake {
             let group = groups.group_mut(*id);
-            if group.is_some_and(|group| group.tick_leader_transfer(transfers_left > 0)) {
+            if group
+                .is_some_and(|group| group.tick_leader_transfer(&node.catalog, transfers_left > 0))
+            {
                 transfers_left = transfers_left.saturating_sub(1);
                 groups.active.insert(*id);
             }

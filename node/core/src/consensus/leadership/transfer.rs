@@ -1,5 +1,5 @@
-//! Transfers leadership to another voter if this node's disk is full or damaged, the node is
-//! stopping or draining, or its replica is leaving the group.
+//! Transfers leadership to another voter if this node's disk is full, slow or damaged, the node is
+//! stopping or draining, its replica is leaving the group, or it leads more than its share.
 //!
 //! Once it has chosen a successor, the leader redirects client writes to it. The leader first lets
 //! its in-flight proposals finish, so that no write is left with an unknown outcome, and then
@@ -11,7 +11,9 @@
 //! `election_timeout`, and the preferred zone of a group that spans zones is in
 //! `multi_zone::leader_placement`.
 
+use super::rebalance::Rebalance;
 use crate::api::node_condition::NodeCondition;
+use crate::catalog::Catalog;
 use crate::consensus::Group;
 use crate::error::Error;
 use crate::ids::{NodeId, ReplicaId};
@@ -29,13 +31,15 @@ pub(in crate::consensus) struct LeaderTransfer {
     retry_ticks: usize,
     /// Whether this replica is being removed from the voters.
     pub(in crate::consensus) is_leaving: bool,
+    rebalance: Rebalance,
 }
 
 impl Group {
     /// Starts a leadership transfer if one is due and `may_begin` is set. Returns whether it
     /// started one. Called on each tick.
-    pub(crate) fn tick_leader_transfer(&mut self, may_begin: bool) -> bool {
+    pub(crate) fn tick_leader_transfer(&mut self, catalog: &Catalog, may_begin: bool) -> bool {
         self.damage.tick(self.is_leader());
+        self.tick_rebalance(catalog);
         if !self.is_leader() || self.should_lead() {
             (self.transfer.drain_ticks, self.transfer.retry_ticks) = (0, 0);
             return false;
@@ -55,6 +59,24 @@ impl Group {
         self.transfer.retry_ticks = self.election_ticks.saturating_mul(RETRY_TIMEOUTS);
         self.raft.transfer_leader(next.0);
         true
+    }
+
+    fn tick_rebalance(&mut self, catalog: &Catalog) {
+        let mut rebalance = std::mem::take(&mut self.transfer.rebalance);
+        // After a failed attempt the wait starts again, because each attempt pauses writes.
+        let has_failed = self.transfer.retry_ticks == 1;
+        if !self.is_leader() || self.is_only_voter() || has_failed {
+            return;
+        }
+
+        let look_up = || {
+            let assigned = catalog.balanced_leader(self.id)?;
+            (assigned != self.replica && self.suits_request_load(assigned)).then_some(assigned)
+        };
+        rebalance.tick(look_up, |voter| {
+            self.is_responsive(voter) && self.is_eligible(voter.node())
+        });
+        self.transfer.rebalance = rebalance;
     }
 
     /// Whether Raft has a leadership transfer in progress.
@@ -95,6 +117,12 @@ impl Group {
     /// A witness, or a replica that is leaving the group, must transfer leadership, so it may also choose a voter
     /// on an ineligible node, such as one that is draining.
     fn choose_successor(&self) -> Option<ReplicaId> {
+        if self.is_fit_to_lead() {
+            let target = self.transfer.rebalance.target()?;
+            let is_voter = self.voters().any(|voter| voter == target);
+            return (is_voter && self.is_ready_to_lead(target)).then_some(target);
+        }
+
         let mut candidates: Vec<ReplicaId> = self
             .voters()
             .filter(|voter| self.is_ready_to_lead(*voter))
@@ -158,6 +186,10 @@ impl Group {
 
     /// Whether this replica has no reason to give up leadership.
     fn should_lead(&self) -> bool {
+        self.is_fit_to_lead() && self.transfer.rebalance.target().is_none()
+    }
+
+    fn is_fit_to_lead(&self) -> bool {
         !self.transfer.is_leaving
             && !self.is_witness()
             && !self.cannot_serve()

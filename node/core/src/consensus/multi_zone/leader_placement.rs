@@ -82,6 +82,19 @@ impl Group {
         })
     }
 
+    /// Returns whether `voter` may lead for the sake of balance: the recent requests would not move
+    /// leadership away from it again.
+    pub(in crate::consensus) fn suits_request_load(&self, voter: ReplicaId) -> bool {
+        let Some((multi_zone, zone)) = self.multi_zone.as_ref().zip(self.zone_of(voter)) else {
+            return true;
+        };
+
+        let load = &multi_zone.write_load;
+        let preferred =
+            load.preferred_zone(zone, None, self.election_ticks, || self.latency_model());
+        preferred.is_none() && !load.has_gone_idle()
+    }
+
     /// Transfers leadership if another zone is preferred and has a voter that is ready to lead.
     /// Called on each tick.
     pub(crate) fn transfer_to_preferred_zone(&mut self) {

@@ -48,6 +48,12 @@ impl WriteLoadByZone {
         *writes = writes.saturating_add(1);
     }
 
+    /// Returns whether there have been requests, but too few recently to judge a leader by. Their
+    /// clients are likely to return to the same zone.
+    pub(super) fn has_gone_idle(&self) -> bool {
+        !self.requests.is_empty() && self.requests.values().sum::<u64>() < WRITES_MIN
+    }
+
     pub(super) fn decay(&mut self, election_ticks: usize) {
         if self.ticks_since_decay < election_ticks.saturating_mul(DECAY_TIMEOUTS) {
             return;
