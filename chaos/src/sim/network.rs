@@ -8,7 +8,7 @@
 
 use rand::rngs::SmallRng;
 
-use crate::sim::rng::{RandomDraws, RngStreams};
+use crate::sim::rng::{MS, RandomDraws, RngStreams};
 use crate::sim::scenario::{NetworkProfile, Scenario, Topology};
 
 /// The arrival times of a message and of its duplicate. Both are `None` if the message is lost.
@@ -143,6 +143,20 @@ impl Network {
         })
     }
 
+    /// Returns the round trip from `node` to each other zone, as a server would measure it.
+    pub fn round_trips_ms(&self, node: usize) -> impl Iterator<Item = (usize, u64)> {
+        let one_way_ns = |from: usize, to: usize| {
+            let link = self.links.get(from * self.topology.nodes() + to);
+            self.base_delay_ns(from, to) + link.map_or(0, |link| link.extra_delay_ns)
+        };
+        let zones = (0..usize::from(self.topology.zones))
+            .filter(move |zone| *zone != self.topology.zone_of(node));
+        zones.filter_map(move |zone| {
+            let peer = self.topology.nodes_of(zone).next()?;
+            Some((zone, (one_way_ns(node, peer) + one_way_ns(peer, node)) / MS))
+        })
+    }
+
     /// Permanently removes all link faults, and also disables background loss and duplication.
     pub fn heal_all(&mut self) {
         for link in &mut self.links {
@@ -174,7 +188,6 @@ impl Network {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sim::rng::MS;
     use crate::sim::scenario::RunOptions;
     use meridian_core::catalog::Mode;
 

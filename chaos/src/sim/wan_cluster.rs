@@ -20,7 +20,7 @@ use meridian_core::{Core, Input, Outputs};
 use crate::checkers::SyncReadChecker;
 use crate::sim::bandwidth::BandwidthLimits;
 use crate::sim::hardware_clock::EPOCH_MS;
-use crate::sim::node::{cluster_seed, node_id};
+use crate::sim::node::{cluster_seed, node_id, zone_id};
 use crate::sim::replication_lag::EffectArrivals;
 use crate::sim::rng::MS;
 use crate::sim::scenario::Topology;
@@ -217,7 +217,14 @@ impl Script for WanScript {
     }
 
     fn on_tick(&mut self, now_ms: u64, node: usize, core: &mut Core) {
-        core.set_link_delays(self.bandwidth.delays(now_ms * MS, node));
+        let mut delays = self.bandwidth.delays(now_ms * MS, node);
+        let own = self.topology.zone_of(node);
+        let others = (0..usize::from(self.topology.zones)).filter(|zone| *zone != own);
+        for zone in others.filter(|_| !self.bugs.ignore_link_delays.is_on()) {
+            let ms = (self.delay_ms)(own, zone) + (self.delay_ms)(zone, own);
+            delays.set_round_trip(zone_id(zone), ms);
+        }
+        core.set_link_delays(delays);
     }
 
     fn on_outputs(&mut self, now_ms: u64, node: usize, out: &Outputs) {

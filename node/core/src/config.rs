@@ -57,6 +57,9 @@ pub struct TimingConfig {
     pub heartbeat_ticks: usize,
     /// The minimum number of ticks without a leader before a shard's Raft group starts an election.
     pub election_ticks: usize,
+    /// Whether the election timeout stays as configured, instead of growing with the round trip between
+    /// zones.
+    pub is_election_fixed: bool,
     /// The factor by which the timeouts of the control group (the Raft group that stores the
     /// cluster's metadata) are longer than a shard's, because it spans zones.
     pub control_factor: usize,
@@ -92,6 +95,7 @@ impl Default for TimingConfig {
             tick_ms: 50,
             heartbeat_ticks: 2,
             election_ticks: 10,
+            is_election_fixed: false,
             control_factor: 2,
             exchange_interval_ms: 100,
             upgrade_wait_ms: 3_600_000,

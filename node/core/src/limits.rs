@@ -429,14 +429,25 @@ pub const EXPIRE_KEYS_MAX: usize = 512;
 
 /// Maximum time that a strongly consistent operation on a multi-zone group waits for other zones. A
 /// partitioned node must return an error within one second, and deadlines are checked once per
-/// tick. The limit is well above the longest round trip that such groups are designed for, and
-/// allows for a slow disk.
+/// tick. It allows for a slow disk, and is extended to [`REQUEST_ROUND_TRIPS`] on long links.
 pub const MULTI_ZONE_WAIT_MS_MAX: u64 = 900;
+
+/// The round trips between zones for which a request may wait. A forwarded transaction on several shards
+/// takes four.
+pub const REQUEST_ROUND_TRIPS: u64 = 6;
+
+/// The longest supported round trip between two zones. Timeouts follow the measured round trip up to
+/// twice this value, which is the length of a path through a third zone. At this limit, a transaction on
+/// several shards still fits in one attempt of a client with the default timeout.
+pub const ROUND_TRIP_MS_MAX: u64 = 600;
 
 /// Maximum time that write acknowledgments are delayed while a consistent snapshot opens whose
 /// shards are in several zones. It replaces [`VIEW_BARRIER_MS_MAX`], and allows for three
 /// intercontinental round trips.
 pub const MULTI_ZONE_BARRIER_MS_MAX: u64 = 550;
+
+/// Replaces [`MULTI_ZONE_BARRIER_MS_MAX`] on long links. Each of a view's two phases takes up to two.
+pub const BARRIER_ROUND_TRIPS: u64 = 4;
 
 const _: () = assert!(
     VALUE_SIZE_BYTES_MAX + CONTEXT_SIZE_BYTES_MAX + KEY_SIZE_BYTES_MAX

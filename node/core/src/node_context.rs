@@ -19,6 +19,7 @@ use crate::catalog::{Catalog, GroupRecord, Mode, shard_of};
 use crate::config::CoreConfig;
 use crate::error::Error;
 use crate::ids::{GroupId, KeyspaceId, NodeId, RequestId, ShardId};
+use crate::limits::{REQUEST_ROUND_TRIPS, ROUND_TRIP_MS_MAX};
 use crate::time::Now;
 use crate::time::cluster_clock::DriverClockState;
 use crate::time::op_id_clock::OpIdClockReading;
@@ -134,6 +135,36 @@ impl NodeContext {
     /// while a bulk message stays queued on a slow link.
     pub(crate) fn transfer_time(&self) -> Now {
         self.now.earlier_by_ms(self.link_delays.longest_ms())
+    }
+
+    /// Returns the longest round trip from this node to the zones of `keyspace`, by which timeouts are
+    /// extended. The control group's keyspace has all zones.
+    pub(crate) fn round_trip_ms(&self, keyspace: KeyspaceId) -> u64 {
+        let policy = self
+            .catalog
+            .keyspaces
+            .get(&keyspace)
+            .map(|found| &found.policy);
+        let direct_ms = self.link_delays.round_trip_ms(|zone| {
+            policy.is_none_or(|policy| policy.zones.contains(&zone) || policy.witness == Some(zone))
+        });
+
+        let links = if self.routes.uses_third_zone { 2 } else { 1 };
+        direct_ms.saturating_mul(links).min(2 * ROUND_TRIP_MS_MAX)
+    }
+
+    /// Returns the longest round trip to the replicas of `group`, which is 0 within a zone.
+    pub(crate) fn group_round_trip_ms(&self, group: GroupId) -> u64 {
+        if group.zone == ZoneId::GLOBAL {
+            self.round_trip_ms(group.keyspace)
+        } else {
+            0
+        }
+    }
+
+    /// Returns the timeout of a request to `group`: `min_ms`, or more if its replicas are far away.
+    pub(crate) fn request_timeout_ms(&self, group: GroupId, min_ms: u64) -> u64 {
+        min_ms.max(REQUEST_ROUND_TRIPS * self.group_round_trip_ms(group))
     }
 
     pub(crate) fn zone(&self) -> ZoneId {

@@ -121,7 +121,7 @@ impl Core {
         if group.recover_from_lost_voter(&self.node.catalog, &mut self.rng) {
             self.groups.active.insert(id);
         }
-        if group.tick(now, &mut self.rng) {
+        if group.tick(now, self.node.group_round_trip_ms(id), &mut self.rng) {
             self.groups.active.insert(id);
         }
         group.tick_witness(&self.node.config.bounds);

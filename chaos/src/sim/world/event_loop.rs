@@ -207,7 +207,11 @@ impl World {
         self.prune_informed_peers(node);
         self.tick_corruption(node)?;
         if let Some(machine) = self.nodes.get_mut(node) {
-            machine.set_link_delays(&self.wan.bandwidth.delays(self.queue.now(), node));
+            let mut delays = self.wan.bandwidth.delays(self.queue.now(), node);
+            for (zone, ms) in self.network.round_trips_ms(node) {
+                delays.set_round_trip(crate::sim::node::zone_id(zone), ms);
+            }
+            machine.set_link_delays(&delays);
         }
         for core in 0..cores {
             self.push_input(node, core, Input::Tick)?;

@@ -4,6 +4,7 @@
 mod follower_commit;
 mod leader_balance;
 mod links;
+mod partial_failures;
 mod quorum_reads;
 mod read_leases;
 mod schedule;

@@ -1,4 +1,5 @@
-//! The time for which bulk messages are currently queued on the links between zones.
+//! The round-trip times of the links between zones, and the time for which bulk messages are currently
+//! queued on them.
 //!
 //! The delay of a link is the age of its oldest undelivered bulk message. It grows as fast as time
 //! passes for as long as a given message is queued. A timeout that adds the delay therefore never
@@ -14,6 +15,8 @@ use meridian_causal::ZoneId;
 pub struct LinkDelays {
     outbound_ms: BTreeMap<ZoneId, u64>,
     inbound_ms: BTreeMap<ZoneId, u64>,
+    /// The last known round trip to each zone in milliseconds, also while it is unreachable.
+    round_trips: BTreeMap<ZoneId, u64>,
 }
 
 impl LinkDelays {
@@ -27,6 +30,17 @@ impl LinkDelays {
                 delays.insert(zone, ms);
             }
         }
+    }
+
+    /// Sets the round-trip time to `zone`.
+    pub fn set_round_trip(&mut self, zone: ZoneId, ms: u64) {
+        self.round_trips.insert(zone, ms);
+    }
+
+    /// Returns the longest round trip to the zones that `is_used` selects, or 0 if none is known.
+    pub(crate) fn round_trip_ms(&self, is_used: impl Fn(ZoneId) -> bool) -> u64 {
+        let used = self.round_trips.iter().filter(|(zone, _)| is_used(**zone));
+        used.map(|(_, ms)| *ms).max().unwrap_or(0)
     }
 
     pub(crate) fn outbound_ms(&self, to: ZoneId) -> u64 {

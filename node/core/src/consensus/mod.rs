@@ -79,6 +79,7 @@ use commit_notify::NotifiedCommits;
 use conf_change::barrier::ConfChangeBarrier;
 use fast_path::state::FastPathState;
 use leadership::peer_activity::PeerActivity;
+use leadership::raft_clock::RaftClock;
 use leadership::role::ObservedRole;
 use leadership::transfer::LeaderTransfer;
 use log::GroupLog;
@@ -186,6 +187,8 @@ pub(crate) struct Group {
     notified_commits: NotifiedCommits,
     conf_change_barrier: Option<ConfChangeBarrier>,
     observed_role: ObservedRole,
+    clock: RaftClock,
+    /// The current election timeout, in the core's ticks.
     election_ticks: usize,
     /// Ticks until a change of the feature level or conflict policy may be proposed again.
     catalog_retry_ticks: usize,
@@ -242,8 +245,8 @@ impl Group {
         mut machine: StateMachine,
         config: &CoreConfig,
     ) -> Result<Self, Error> {
-        let factor = config.timing.timeout_factor(id);
-        let election_ticks = config.timing.election_ticks.saturating_mul(factor);
+        let clock = RaftClock::new(id, &config.timing);
+        let election_ticks = clock.core_election_ticks();
         if !log.is_installing() {
             // An initial member starts with a compacted bootstrap entry, which its state machine
             // may not have applied yet.
@@ -301,6 +304,7 @@ impl Group {
             notified_commits: NotifiedCommits::default(),
             conf_change_barrier: None,
             observed_role: ObservedRole::default(),
+            clock,
             election_ticks,
             catalog_retry_ticks: 0,
             timeout_ticks: election_ticks,
@@ -428,8 +432,8 @@ impl Group {
     }
 
     /// Advances Raft and the group's tick counters by one tick. Returns whether the group needs a
-    /// turn even if Raft has no work.
-    pub(crate) fn tick(&mut self, now: Now, rng: &mut StdRng) -> bool {
+    /// turn even if Raft has no work. `round_trip_ms` is the longest round trip to the other replicas.
+    pub(crate) fn tick(&mut self, now: Now, round_trip_ms: u64, rng: &mut StdRng) -> bool {
         let applied = self.machine.applied();
         self.min_retention.record(now, applied);
         self.max_retention.record(now, applied);
@@ -438,7 +442,16 @@ impl Group {
         if let Some(multi_zone) = &mut self.multi_zone {
             multi_zone.write_load.tick();
         }
-        self.raft.tick();
+
+        let tick = self.clock.tick(round_trip_ms);
+        self.election_ticks = self.clock.core_election_ticks();
+        if tick.advances {
+            self.raft.tick();
+        }
+        if tick.needs_heartbeat {
+            self.raft.ping();
+        }
+
         self.override_election_timeout(rng);
         self.tick_fast_paths(now)
     }

@@ -135,7 +135,8 @@ impl PendingDecisions {
                 request,
                 (
                     InternalWait::DecisionAck { anchor, id, shard },
-                    node.now.after_ms(PREPARE_MS_MAX),
+                    node.now
+                        .after_ms(node.request_timeout_ms(anchor, PREPARE_MS_MAX)),
                 ),
             ))
         });
@@ -231,7 +232,8 @@ impl PendingDecisions {
                 request,
                 (
                     InternalWait::Inquiry { group, id: *id },
-                    node.now.after_ms(PREPARE_MS_MAX),
+                    node.now
+                        .after_ms(node.request_timeout_ms(anchor, PREPARE_MS_MAX)),
                 ),
             ));
         }

@@ -12,7 +12,7 @@ use crate::api::request_origin::RequestOrigin;
 use crate::ids::{GroupId, RequestId};
 use crate::limits::CROSS_ZONE_MARGIN_MS;
 use crate::node_context::NodeContext;
-use crate::time::{MS, Now};
+use crate::time::MS;
 use crate::tracker::RequestTracker;
 use crate::tracker::wait_reason::{WaitReason, ZoneAckWait};
 use crate::tracker::waiters::Waiter;
@@ -70,7 +70,7 @@ impl ZoneAckWaiters {
         // A client that requested a write level must learn before its deadline which zones were
         // reached. Any other request may wait for all of its remaining time.
         let deadline_ns = if zones > 1 {
-            response_deadline_ns(progress.node.now, group.id, origin, deadline_ns)
+            response_deadline_ns(progress.node, group.id, origin, deadline_ns)
         } else {
             deadline_ns
         };
@@ -129,14 +129,22 @@ fn next_ticket(tickets: &BTreeSet<RequestId>, last: RequestId) -> Option<Request
 
 /// Returns the latest time at which to respond to a write that waits for other zones, so that the
 /// response arrives before the sender times out.
-fn response_deadline_ns(now: Now, group: GroupId, origin: RequestOrigin, deadline_ns: u64) -> u64 {
+fn response_deadline_ns(
+    node: &NodeContext,
+    group: GroupId,
+    origin: RequestOrigin,
+    deadline_ns: u64,
+) -> u64 {
+    let now = node.now;
     let respond_by_ns = NodeContext::respond_by_ns(now, deadline_ns);
     if !group.spans_zones() || !matches!(origin, RequestOrigin::Peer(..)) {
         return respond_by_ns;
     }
     // The request may have come from another zone, and the forwarding node waits only until the
     // deadline that it sent.
-    let margin_ns = CROSS_ZONE_MARGIN_MS.saturating_mul(MS);
+    let margin_ns = CROSS_ZONE_MARGIN_MS
+        .max(node.group_round_trip_ms(group))
+        .saturating_mul(MS);
     respond_by_ns.saturating_sub(margin_ns).max(now.mono_ns)
 }
 

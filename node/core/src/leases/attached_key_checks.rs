@@ -34,7 +34,10 @@ impl Core {
         let home = check.home;
         let routed = RoutedRequest {
             origin: RequestOrigin::Core,
-            deadline_ns: self.node.now.after_ms(CHECK_TIMEOUT_MS),
+            deadline_ns: self
+                .node
+                .now
+                .after_ms(self.node.request_timeout_ms(home, CHECK_TIMEOUT_MS)),
             deadline_capped: false,
             group: home,
         };

@@ -34,6 +34,9 @@ const PENDING_MAX: usize = 8;
 /// Timeout of a staleness probe in milliseconds: several round trips across a continent.
 const PROBE_TIMEOUT_MS: u64 = 1_000;
 
+/// Replaces `PROBE_TIMEOUT_MS` on long links. A probe takes one round trip, and its read index another.
+const PROBE_ROUND_TRIPS: u64 = 3;
+
 /// Measures how far one replica is behind each of its *origins*: its own group's leader, and the
 /// groups of the same shard in other zones.
 #[derive(Default)]
@@ -189,6 +192,7 @@ impl StalenessTracker {
         let (id, now) = (group.id, node.now);
         let mut origins = origins_to_probe(group, node);
         origins.retain(|origin| self.try_start_probe(*origin, now, after_ms));
+        let timeout_ms = PROBE_TIMEOUT_MS.max(PROBE_ROUND_TRIPS * node.round_trip_ms(id.keyspace));
         let to_probe = |origin| {
             InternalCall::new(
                 CallTarget::Leader(origin),
@@ -202,7 +206,7 @@ impl StalenessTracker {
                         origin,
                         sent_ns: now.mono_ns,
                     }),
-                    now.after_ms(PROBE_TIMEOUT_MS),
+                    now.after_ms(timeout_ms),
                 ),
             )
         };

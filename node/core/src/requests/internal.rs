@@ -98,9 +98,12 @@ impl Core {
     /// Core 0 of a node knows the control group's leader. The other cores try the other nodes
     /// round-robin, selected by `attempt`, or their own node if it is the only one.
     pub(crate) fn send_to_control_group(&mut self, attempt: usize, request: Request) {
+        let timeout_ms = self
+            .node
+            .request_timeout_ms(GroupId::CONTROL, CONTROL_REQUEST_TIMEOUT_MS);
         let routed = RoutedRequest {
             origin: RequestOrigin::Core,
-            deadline_ns: self.node.now.after_ms(CONTROL_REQUEST_TIMEOUT_MS),
+            deadline_ns: self.node.now.after_ms(timeout_ms),
             deadline_capped: false,
             group: GroupId::CONTROL,
         };

@@ -10,7 +10,6 @@ use crate::api::request::{Request, ShardRequest, WriteKind};
 use crate::api::request_origin::RequestOrigin;
 use crate::consensus::RequestPath;
 use crate::core::Core;
-use crate::node_context::NodeContext;
 use crate::replica::Replica;
 use crate::requests::validate_write;
 use crate::shard::records::damaged_values::needs_value;
@@ -48,8 +47,7 @@ impl Core {
             return Some(write.into());
         };
 
-        let (deadline_ns, deadline_capped) =
-            NodeContext::cap_deadline(node.now, group.id, deadline_ns);
+        let (deadline_ns, deadline_capped) = node.cap_deadline(group.id, deadline_ns);
         let routed = RoutedRequest {
             origin,
             deadline_ns,

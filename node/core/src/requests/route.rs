@@ -48,7 +48,7 @@ impl Core {
         };
 
         let (deadline_ns, deadline_capped) =
-            NodeContext::request_deadline(self.node.now, group, &request, deadline_ns);
+            self.node.request_deadline(group, &request, deadline_ns);
         let routed = RoutedRequest {
             origin,
             deadline_ns,
@@ -294,7 +294,7 @@ impl Core {
                     ticket,
                     key: key.clone(),
                 });
-            group.queue_local_read(self.node.now, ticket, key);
+            group.queue_local_read(&self.node, ticket, key);
             self.groups.active.insert(id);
         }
     }

@@ -6,9 +6,9 @@
 //! therefore crosses zones at most twice, and only the node that received it from the client
 //! resends it. `zone_replica` adds one hop within the client's zone.
 //!
-//! No request waits longer than [`MULTI_ZONE_WAIT_MS_MAX`] for other zones. It then fails with
-//! `NO_QUORUM` if it was certainly not proposed, and otherwise with `OUTCOME_UNKNOWN` (protocol
-//! rule 21).
+//! No request waits longer than [`MULTI_ZONE_WAIT_MS_MAX`] for other zones, unless they are far away. It
+//! then fails with `NO_QUORUM` if it was certainly not proposed, and otherwise with `OUTCOME_UNKNOWN`
+//! (protocol rule 21).
 //!
 //! `leader_cache` selects the presumed leader, and `requests::route` handles a request at the
 //! leader.
@@ -214,7 +214,7 @@ impl NodeContext {
     /// watches are exempt, because they wait for the lease's holder or for a change, and not for
     /// other zones.
     pub(crate) fn request_deadline(
-        now: Now,
+        &self,
         group: GroupId,
         request: &Request,
         deadline_ns: u64,
@@ -229,13 +229,15 @@ impl NodeContext {
         if is_watch || matches!(request, Request::Shard(ShardRequest::LeaseAcquire(_))) {
             return (deadline_ns, false);
         }
-        Self::cap_deadline(now, group, deadline_ns)
+        self.cap_deadline(group, deadline_ns)
     }
 
-    /// Limits the deadline of a request to a multi-zone group to [`MULTI_ZONE_WAIT_MS_MAX`].
-    /// Returns the deadline, and whether it was shortened.
-    pub(crate) fn cap_deadline(now: Now, group: GroupId, deadline_ns: u64) -> (u64, bool) {
-        let cap_ns = now.after_ms(MULTI_ZONE_WAIT_MS_MAX);
+    /// Limits the deadline of a request to a multi-zone group. Returns the deadline, and whether it
+    /// was shortened.
+    pub(crate) fn cap_deadline(&self, group: GroupId, deadline_ns: u64) -> (u64, bool) {
+        let cap_ns = self
+            .now
+            .after_ms(self.request_timeout_ms(group, MULTI_ZONE_WAIT_MS_MAX));
         if !group.spans_zones() || deadline_ns <= cap_ns {
             (deadline_ns, false)
         } else {

@@ -189,7 +189,8 @@ impl Core {
             part: attempt.parts.get(&shard).cloned().unwrap_or_default(),
             reject_on_mismatch: attempt.has_no_else_branch(),
         };
-        let deadline_ns = self.node.now.after_ms(PREPARE_MS_MAX);
+        let timeout_ms = self.node.request_timeout_ms(attempt.anchor, PREPARE_MS_MAX);
+        let deadline_ns = self.node.now.after_ms(timeout_ms);
         let wait = InternalWait::Vote {
             id,
             shard,

@@ -92,8 +92,14 @@ impl Group {
 
     /// Queues a linearizable read for the end of the next turn. `key` is the only key that it
     /// depends on, if there is one.
-    pub(crate) fn queue_local_read(&mut self, now: Now, ticket: RequestId, key: Option<Bytes>) {
-        self.fast_path.queue_read(now, ticket, key);
+    pub(crate) fn queue_local_read(
+        &mut self,
+        node: &NodeContext,
+        ticket: RequestId,
+        key: Option<Bytes>,
+    ) {
+        let longest_ms = node.group_round_trip_ms(self.id);
+        self.fast_path.queue_read(node.now, longest_ms, ticket, key);
         self.count_reads(self.replica, 1);
     }
 

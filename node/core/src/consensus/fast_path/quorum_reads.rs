@@ -30,10 +30,21 @@ impl FastPathState {
             && (!view.is_leader() || self.may_hold_lease(view))
     }
 
-    pub(super) fn queue_read(&mut self, now: Now, ticket: RequestId, key: Option<Bytes>) {
-        let round_trip_ms = self.round_trips.shortest_us() / 1_000;
-        let deadline_ns =
-            now.after_ms(LOCAL_READ_WAIT_MS_MAX + round_trip_ms.min(LOCAL_READ_WAIT_MS_MAX));
+    /// `longest_ms` is the longest round trip to the group's zones. It bounds the estimate from polls,
+    /// which includes the time in queues.
+    pub(super) fn queue_read(
+        &mut self,
+        now: Now,
+        longest_ms: u64,
+        ticket: RequestId,
+        key: Option<Bytes>,
+    ) {
+        let limit_ms = longest_ms.max(LOCAL_READ_WAIT_MS_MAX);
+        let round_trip_ms = match self.round_trips.shortest_us() / 1_000 {
+            0 if longest_ms > LOCAL_READ_WAIT_MS_MAX => longest_ms,
+            measured_ms => measured_ms.min(limit_ms),
+        };
+        let deadline_ns = now.after_ms(LOCAL_READ_WAIT_MS_MAX + round_trip_ms);
         self.reads.arrived.push(LocalRead {
             ticket,
             key,

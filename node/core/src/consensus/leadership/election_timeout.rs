@@ -32,7 +32,7 @@ impl Group {
             let should_delay = !self.is_eligible(own.node())
                 && self.voters().any(|one| self.is_eligible(one.node()));
             return if should_delay {
-                delayed_timeout(drawn, self.election_ticks)
+                delayed_timeout(drawn, self.clock.election_ticks)
             } else {
                 drawn
             };
@@ -49,7 +49,7 @@ impl Group {
         let (before, count) = others.fold((0, 0), |(before, count), voter| {
             (before + usize::from(rank(voter) < rank(own)), count + 1)
         });
-        staggered_timeout(before, count, self.election_ticks)
+        staggered_timeout(before, count, self.clock.election_ticks)
     }
 }
 

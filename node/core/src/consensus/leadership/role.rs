@@ -46,8 +46,8 @@ impl Group {
         if (role.term, role.state) != (self.observed_role.term, self.observed_role.state)
             || self.observed_role == ObservedRole::default()
         {
-            self.timeout_ticks =
-                rng.random_range(self.election_ticks..self.election_ticks.saturating_mul(2));
+            let ticks = self.clock.election_ticks;
+            self.timeout_ticks = rng.random_range(ticks..ticks.saturating_mul(2));
         }
         let timeout = self.effective_timeout(self.timeout_ticks);
         self.raft.raft.set_randomized_election_timeout(timeout);

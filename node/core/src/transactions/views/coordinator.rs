@@ -34,8 +34,11 @@ const ATTEMPT_BITS: u32 = 4;
 /// milliseconds.
 const OPEN_STEP_MS: u64 = 500;
 
-/// Replaces `OPEN_STEP_MS` in a `sync` keyspace, where a pin may wait for a commit between zones.
+/// Replaces `OPEN_STEP_MS` in a `sync` keyspace and in a mirror zone, where a pin waits for other zones.
 const MULTI_ZONE_STEP_MS: u64 = 700;
+
+/// Replaces `MULTI_ZONE_STEP_MS` on long links. It exceeds the time for which a pin holds responses.
+const STEP_ROUND_TRIPS: u64 = 5;
 
 /// The state of a view (a read snapshot of an entire keyspace) that this core is opening.
 #[derive(Debug)]
@@ -84,8 +87,8 @@ impl ViewTable {
         }
         let is_sync = found.is_some_and(|found| found.policy.mode == Mode::Sync);
         let opening = ViewCoordinator {
-            step_ms: if is_sync {
-                MULTI_ZONE_STEP_MS
+            step_ms: if is_sync || node.has_mirror_of(keyspace) {
+                MULTI_ZONE_STEP_MS.max(STEP_ROUND_TRIPS * node.round_trip_ms(keyspace))
             } else {
                 OPEN_STEP_MS
             },

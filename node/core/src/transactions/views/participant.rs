@@ -13,12 +13,14 @@ use crate::api::backup::BackupSelection;
 use crate::api::inputs_outputs::{CrashPoint, Observation, PinnedSnapshot};
 use crate::api::internal_requests::InternalResponse;
 use crate::api::request::{Query, Response};
+use crate::api::request_origin::RequestOrigin;
 use crate::api::transaction::{TransactionId, TxnDecision};
 use crate::consensus::access_preconditions::AccessKind;
 use crate::error::Error;
-use crate::ids::{GroupId, KeyspaceId, NodeId, ShardId};
+use crate::ids::{GroupId, NodeId, ShardId};
 use crate::limits::{
-    CUT_RESUME_MS, MULTI_ZONE_BARRIER_MS_MAX, READ_VIEWS_MAX, VIEW_BARRIER_MS_MAX, VIEW_MS_MAX,
+    BARRIER_ROUND_TRIPS, CUT_RESUME_MS, MULTI_ZONE_BARRIER_MS_MAX, READ_VIEWS_MAX,
+    VIEW_BARRIER_MS_MAX, VIEW_MS_MAX,
 };
 use crate::node_context::NodeContext;
 use crate::replica::groups::Groups;
@@ -171,7 +173,7 @@ impl ViewTable {
             if self.pinned.contains_key(&id) {
                 return Ok(());
             }
-            self.pin_groups(node, &mut *tracker, groups, group_id.keyspace, id)
+            self.pin_groups(node, &mut *tracker, groups, routed, id)
         });
         if let Err(error) = pinned {
             tracker.respond(routed.origin, Err(error));
@@ -220,10 +222,12 @@ impl ViewTable {
         node: &NodeContext,
         tracker: &mut RequestTracker,
         groups: &mut Groups,
-        keyspace: KeyspaceId,
+        routed: &RoutedRequest,
         id: u64,
     ) -> Result<(), Error> {
-        let now = node.now;
+        let (now, keyspace) = (node.now, routed.group.keyspace);
+        let is_from_mirror =
+            matches!(routed.origin, RequestOrigin::Peer(peer, _) if !node.is_in_own_zone(peer));
         if self.pinned.len() >= READ_VIEWS_MAX {
             let reason = "the table of open read-only transactions".to_owned();
             return Err(Error::Overloaded { what: reason });
@@ -263,8 +267,8 @@ impl ViewTable {
                 view.unresolved
                     .extend(prepared.map(|(id, part)| ((group_id, *id), part.clone())));
             }
-            let hold_ms = if group_id.spans_zones() {
-                MULTI_ZONE_BARRIER_MS_MAX
+            let hold_ms = if group_id.spans_zones() || is_from_mirror {
+                MULTI_ZONE_BARRIER_MS_MAX.max(BARRIER_ROUND_TRIPS * node.round_trip_ms(keyspace))
             } else {
                 VIEW_BARRIER_MS_MAX
             };
