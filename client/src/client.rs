@@ -201,7 +201,16 @@ impl SharedClientState {
         if can_fail_over(operation) {
             self.widest_scope()
         } else {
+            self.sync_scope()
+        }
+    }
+
+    /// Returns the zones for a request that can fail over only in a `sync` keyspace.
+    pub(crate) const fn sync_scope(&self) -> RoutingScope {
+        if self.stay_in_zone {
             RoutingScope::Local
+        } else {
+            RoutingScope::AnyZoneIfSync
         }
     }
 
@@ -362,14 +371,15 @@ impl Client {
     /// Returns the cluster's current time, in milliseconds since the Unix epoch. It is the
     /// timestamp to use in an op id (the idempotency key of a write).
     ///
-    /// The time comes from the first node of the client's zone that responds.
+    /// The time comes from the first node that responds. Other zones are asked only for a `sync`
+    /// keyspace.
     pub async fn time_ms(&self) -> Result<u64, Error> {
         let deadline = Instant::now() + self.inner.timeout;
         let routes = self.inner.routes();
         let nodes = routes.candidates(
             &self.keyspace,
             None,
-            &RoutingScope::Local,
+            &self.inner.sync_scope(),
             self.inner.next_rotation(),
         );
         let mut last_error = Error::no_node_in(&routes.local_zone);

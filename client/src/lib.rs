@@ -59,8 +59,8 @@
 //! * Every call has a deadline, and all queues and retries are bounded.
 //! * All attempts of a write use the same op id, so the write takes effect at most once within a
 //!   zone.
-//! * Only reads, unconditional writes and [updates](Keyspace::update) fail over to another zone,
-//!   and only if the client's zone cannot serve them.
+//! * An operation fails over to another zone only if the client's zone cannot serve it. Unless the
+//!   keyspace is `sync`, only reads, unconditional writes and [updates](Keyspace::update) do.
 //! * An error reports [`Effect::None`] only if *no* attempt of the operation can have taken effect.
 //!
 //! To read the source, start with `retry_loop`, then `routes` (node selection), `link` (the
@@ -99,6 +99,7 @@ mod routes;
 mod scan;
 mod server_identity;
 mod session;
+mod sync_failover;
 mod tokens_and_op_ids;
 mod topology_discovery;
 mod transaction;

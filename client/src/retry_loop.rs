@@ -18,6 +18,7 @@ use crate::options::millis;
 use crate::reason;
 use crate::retry::{attempt_timeout, backoff, delay_after_rejection};
 use crate::routes::{RouteNode, RoutingScope, RoutingTable};
+use crate::sync_failover::SyncFailover;
 use crate::tokens_and_op_ids::OpId;
 use crate::transaction::{ShardRef, shard_for_compare, shard_for_transact};
 
@@ -109,13 +110,17 @@ impl<'a> RetryLoop<'a> {
         let node = self.choose_node(&routes, shard)?;
         self.attempts += 1;
         let until = Instant::now() + attempt_timeout(self.time_left());
+        let failover = SyncFailover::at(node, &routes, self.keyspace, &self.scope);
+        let sync_only: Option<Arc<str>> = failover.map(|failover| failover.keyspace.into());
+
         let send = async {
             self.ensure_op_id(node, until).await?;
+            let keyspace = sync_only.as_ref().unwrap_or(self.keyspace);
             node.link
-                .call(self.keyspace, self.build_message(until), until)
+                .call(keyspace, self.build_message(until), until)
                 .await
         };
-        let result = match send.await {
+        let mut result = match send.await {
             Ok(reply) => reply_to_result(reply),
             Err(error) => {
                 node.link.mark_suspect();
@@ -123,6 +128,12 @@ impl<'a> RetryLoop<'a> {
                 Err(error)
             }
         };
+        if sync_only.is_some() && result.as_ref().is_err_and(SyncFailover::is_refusal) {
+            self.scope = RoutingScope::Local;
+            self.inner.refresh_soon();
+            result = result.map_err(|error| SyncFailover::explain(error, node));
+        }
+
         if let Err(error) = &result {
             self.tried.push(node.addr.clone());
             if error.reason() == reason::NOT_ADMITTED {
@@ -161,8 +172,10 @@ impl<'a> RetryLoop<'a> {
         let is_local_reachable = order
             .iter()
             .any(|node| is_local(node) && !node.link.is_suspect());
-        if self.scope == RoutingScope::AnyZone
-            && is_local_reachable
+        if matches!(
+            self.scope,
+            RoutingScope::AnyZone | RoutingScope::AnyZoneIfSync
+        ) && is_local_reachable
             && self.time_left() > self.timeout / 2
         {
             order.retain(is_local);
@@ -429,7 +442,7 @@ fn op_id_mut(operation: &mut Operation) -> Option<&mut Option<wire::OpId>> {
     }
 }
 
-/// Returns whether an operation may fail over to another zone.
+/// Returns whether an operation may fail over to another zone in a keyspace of any mode.
 ///
 /// This holds for plain reads, the first page of a scan, and unconditional writes without a lease
 /// (a lease is valid only in its zone). The conditional writes of an update may fail over too; the

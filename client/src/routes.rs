@@ -54,6 +54,8 @@ pub(crate) enum RoutingScope {
     Local,
     /// The client's zone first, then any other zone.
     AnyZone,
+    /// Like `AnyZone` in a `sync` keyspace, whose zones share one log, and otherwise like `Local`.
+    AnyZoneIfSync,
     /// Only the named zone.
     Zone(String),
 }
@@ -169,7 +171,9 @@ impl RoutingTable {
         rotation: usize,
     ) -> Option<&RouteNode> {
         let leader = match scope {
-            RoutingScope::Local | RoutingScope::AnyZone => self.leader(keyspace, shard),
+            RoutingScope::Local | RoutingScope::AnyZone | RoutingScope::AnyZoneIfSync => {
+                self.leader(keyspace, shard)
+            }
             RoutingScope::Zone(_) => None,
         };
         let leader = leader.and_then(|index| self.nodes.get(index));
@@ -215,7 +219,8 @@ impl RoutingTable {
         if let Some(leader) = leader.and_then(|index| local.get(index)) {
             order.sort_by_key(|node| node.name != leader.name);
         }
-        if *scope == RoutingScope::AnyZone {
+        let is_sync_failover = *scope == RoutingScope::AnyZoneIfSync && self.spans_zones(keyspace);
+        if *scope == RoutingScope::AnyZone || is_sync_failover {
             order.extend(remote.iter().filter(|node| !node.is_witness));
         }
         order

@@ -1,5 +1,5 @@
 //! Unary gRPC calls that are safe to repeat. They are sent round-robin to the nodes of the client's
-//! zone.
+//! zone. A call that names a `sync` keyspace can fail over to other zones.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -13,12 +13,16 @@ use crate::link::{request_with_size_limit, status_to_error};
 use crate::password_auth::AuthenticatedChannel;
 use crate::retry::{attempt_timeout, backoff, delay_after_rejection};
 use crate::routes::RoutingScope;
+use crate::sync_failover::SyncFailover;
+use crate::verified_channel::HANDSHAKE_TIME_MAX;
 
 /// The node, channel and timeout for one attempt of a unary gRPC call, passed to the closure that
 /// makes the call.
 pub(crate) struct UnaryAttempt {
     pub(crate) node: String,
     pub(crate) channel: AuthenticatedChannel,
+    /// The name to send for the keyspace of [`NodeChoice`].
+    pub(crate) keyspace: String,
     pub(crate) timeout: Duration,
 }
 
@@ -36,10 +40,11 @@ impl UnaryAttempt {
 pub(crate) struct NodeChoice<'a> {
     pub(crate) name: &'a str,
     pub(crate) rotation: usize,
+    /// The keyspace whose mode decides whether other zones may be used. If `None`, they are not.
+    pub(crate) keyspace: Option<&'a str>,
 }
 
-/// Makes a unary gRPC call once, without retries, to the node of the client's zone that `choice`
-/// selects.
+/// Makes a unary gRPC call once, without retries, to the node that `choice` selects.
 pub(crate) async fn call_once<T, F>(
     inner: &Arc<SharedClientState>,
     choice: NodeChoice<'_>,
@@ -50,31 +55,55 @@ where
     F: Future<Output = Result<Response<T>, Status>>,
 {
     let routes = inner.routes();
-    let mut candidates = routes.candidates("", None, &RoutingScope::Local, choice.rotation);
+    let keyspace = choice.keyspace.unwrap_or_default();
+    let scope = match choice.keyspace {
+        Some(_) => inner.sync_scope(),
+        None => RoutingScope::Local,
+    };
+    let mut candidates = routes.candidates(keyspace, None, &scope, choice.rotation);
     candidates.sort_by_key(|node| (node.link.is_suspect(), node.name != choice.name));
     let no_node_error = || Error::no_node_in(&routes.local_zone);
     let node = candidates.first().ok_or_else(no_node_error)?;
+
+    let failover = SyncFailover::at(node, &routes, keyspace, &scope);
+    let is_failover = failover.is_some();
     let attempt = UnaryAttempt {
+        keyspace: failover.map_or_else(|| keyspace.to_owned(), |failover| failover.keyspace),
         node: node.name.clone(),
         channel: node.link.channel(),
         timeout,
     };
-    let response = call(attempt).await;
+    // The transport's own timeout starts only once the node's name is resolved and it is connected.
+    let response = tokio::time::timeout(timeout + HANDSHAKE_TIME_MAX, call(attempt)).await;
+    let Ok(response) = response else {
+        node.link.mark_suspect();
+        return Err(Error::unreachable(format!(
+            "request to {} timed out",
+            node.addr
+        )));
+    };
+
     let response = response.map_err(|status| {
         let error = status_to_error(&node.addr, &status);
         if error.has_no_response() {
             node.link.mark_suspect();
         }
+        let error = if is_failover {
+            SyncFailover::explain(error, node)
+        } else {
+            error
+        };
         error.without_effect().retryable_if_broken()
     });
     response.map(Response::into_inner)
 }
 
-/// Retries a unary gRPC call at the nodes of the client's zone until it succeeds, fails with an
-/// error that must not be retried, or reaches the deadline. The node called `name` is tried first.
+/// Retries a unary gRPC call until it succeeds, fails with an error that must not be retried, or
+/// reaches the deadline. `name` and `keyspace` are those of the first [`NodeChoice`].
 pub(crate) async fn call_with_retries<T, F>(
     inner: &Arc<SharedClientState>,
     mut name: &str,
+    keyspace: Option<&str>,
     call: impl Fn(UnaryAttempt) -> F,
 ) -> Result<T, Error>
 where
@@ -87,7 +116,11 @@ where
     loop {
         let error = match call_once(
             inner,
-            NodeChoice { name, rotation },
+            NodeChoice {
+                name,
+                rotation,
+                keyspace,
+            },
             attempt_timeout(remaining()),
             &call,
         )

@@ -4,6 +4,13 @@
 //! ordinary keys evenly, but does not resist keys that are chosen to collide. It must never change
 //! for an existing keyspace, because stored keys would become unreachable.
 
+/// A suffix for the keyspace name in a `kv.v1` request, with which the request fails with
+/// `KEYSPACE_NOT_FOUND` unless the keyspace's mode is `sync`. Earlier releases reject every such name.
+///
+/// A client adds it when it moves a request to another zone that only a `sync` keyspace can safely
+/// serve there, because the mode may have changed since the client last read it.
+pub const SYNC_ONLY_SUFFIX: &str = "@sync";
+
 const OFFSET_BASIS: u64 = 0xcbf2_9ce4_8422_2325;
 const PRIME: u64 = 0x0000_0100_0000_01b3;
 

@@ -49,8 +49,12 @@ pub(super) async fn poll_invalidations(
     loop {
         let (sent_at, timeout) = (Instant::now(), wait + attempt_timeout(inner.timeout));
         let call = |attempt| send_poll(attempt, request.clone());
-        match unary_calls::call_once(inner, NodeChoice { name: "", rotation }, timeout, call).await
-        {
+        let choice = NodeChoice {
+            name: "",
+            rotation,
+            keyspace: None,
+        };
+        match unary_calls::call_once(inner, choice, timeout, call).await {
             Ok(response) => {
                 let waited = Duration::from_millis(response.waited_ms.into());
                 let keys = (!response.everything).then_some(response.keys.as_slice());

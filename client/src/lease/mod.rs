@@ -31,7 +31,8 @@ use crate::link::status_to_error;
 use crate::options::millis;
 use crate::reason;
 use crate::retry::backoff;
-use crate::routes::{RouteNode, RoutingScope};
+use crate::routes::RouteNode;
+use crate::sync_failover::SyncFailover;
 use crate::tokens_and_op_ids::OpId;
 
 pub use types::{LeaseHeld, LeaseOptions, LeaseRef, LeaseShown};
@@ -241,7 +242,8 @@ impl Client {
         let mut attempts = 0;
         loop {
             let request = wire::LeaseAcquireRequest {
-                keyspace: self.keyspace_name().to_owned(),
+                // The name to send depends on the node.
+                keyspace: String::new(),
                 name: name.clone(),
                 ttl_ms: millis(ttl),
                 op_id: Some(op_id.to_wire()),
@@ -287,6 +289,10 @@ impl Client {
         let timeout = remaining.clamp(Duration::from_millis(250), ATTEMPT_MAX);
         let is_waiting = message.wait;
         let name = message.name.clone();
+        let message = |keyspace| wire::LeaseAcquireRequest {
+            keyspace,
+            ..message
+        };
         let call = |mut node: NodeClient, request| async move { node.lease_acquire(request).await };
         let (held, received_at) = self
             .send_lease_request(&name, message, timeout, attempts, call)
@@ -330,8 +336,8 @@ impl Client {
         attempts: u32,
     ) -> Result<LeaseHeld, Error> {
         let sent_at = Instant::now();
-        let message = wire::LeaseRenewRequest {
-            keyspace: self.keyspace_name().to_owned(),
+        let message = |keyspace| wire::LeaseRenewRequest {
+            keyspace,
             lease: Some(lease.to_wire()),
         };
         let call = |mut node: NodeClient, request| async move { node.lease_renew(request).await };
@@ -347,8 +353,8 @@ impl Client {
         let deadline = Instant::now() + self.inner().timeout;
         let mut failures = FailedAttempts::default();
         for attempts in 0.. {
-            let message = wire::LeaseEndRequest {
-                keyspace: self.keyspace_name().to_owned(),
+            let message = |keyspace| wire::LeaseEndRequest {
+                keyspace,
                 lease: Some(lease.to_wire()),
             };
             let remaining = deadline.saturating_duration_since(Instant::now());
@@ -383,8 +389,8 @@ impl Client {
         let deadline = Instant::now() + self.inner().timeout;
         let mut failures = FailedAttempts::default();
         for attempts in 0.. {
-            let message = wire::LeaseGetRequest {
-                keyspace: self.keyspace_name().to_owned(),
+            let message = |keyspace| wire::LeaseGetRequest {
+                keyspace,
                 name: name.clone(),
             };
             let remaining = deadline.saturating_duration_since(Instant::now());
@@ -404,15 +410,12 @@ impl Client {
         Ok(None)
     }
 
-    /// Sends one request to a node of the client's zone, and returns the response and its arrival
-    /// time.
-    ///
-    /// The first attempt goes to the presumed leader, and later attempts go to the other nodes
-    /// round-robin.
+    /// Sends one request, which `request` builds from the keyspace name to use. Returns the response
+    /// and its arrival time.
     async fn send_lease_request<Q, A, F>(
         &self,
         name: &Bytes,
-        request: Q,
+        request: impl FnOnce(String) -> Q,
         timeout: Duration,
         attempts: u32,
         call: impl FnOnce(NodeClient, tonic::Request<Q>) -> F,
@@ -421,23 +424,21 @@ impl Client {
         F: Future<Output = Result<tonic::Response<A>, tonic::Status>>,
     {
         let timeout = timeout.max(Duration::from_millis(20));
-        let routes = self.inner().routes();
-        let shard = routes.shard(self.keyspace_name(), name);
-        let rotation = usize::try_from(attempts).unwrap_or(0);
-        let order = routes.candidates(self.keyspace_name(), shard, &RoutingScope::Local, 0);
-        let healthy: Vec<&RouteNode> = order
-            .iter()
-            .copied()
-            .filter(|node| !node.link.is_suspect())
-            .collect();
-        let candidates = if healthy.is_empty() { &order } else { &healthy };
-        let index = rotation.checked_rem(candidates.len()).unwrap_or(0);
-        let Some(node) = candidates.get(index) else {
+        let (routes, keyspace) = (self.inner().routes(), self.keyspace_name());
+        let scope = self.inner().sync_scope();
+        let order = routes.candidates(keyspace, routes.shard(keyspace, name), &scope, 0);
+        let Some(node) = choose_node(&order, &routes.local_zone, attempts) else {
             return Err(Error::no_node_in(&routes.local_zone));
         };
+
+        let failover = SyncFailover::at(node, &routes, keyspace, &scope);
+        let is_failover = failover.is_some();
+        let message =
+            request(failover.map_or_else(|| keyspace.to_owned(), |failover| failover.keyspace));
         let mut request =
-            crate::link::with_forwarding(tonic::Request::new(request), self.inner().forward);
+            crate::link::with_forwarding(tonic::Request::new(message), self.inner().forward);
         request.set_timeout(timeout);
+
         let client = KvClient::new(node.link.channel());
         let response = tokio::time::timeout(timeout, call(client, request)).await;
         let error = match response {
@@ -445,18 +446,23 @@ impl Client {
             Ok(Err(status)) => status_to_error(&node.addr, &status),
             Err(_elapsed) => Error::outcome_unknown(format!("request to {} timed out", node.addr)),
         };
+
         if error.has_no_response() {
             node.link.mark_suspect();
             self.inner().refresh_soon();
         }
-        Err(error)
+        Err(if is_failover {
+            SyncFailover::explain(error, node)
+        } else {
+            error
+        })
     }
 
     async fn fetch_stamp_ms(&self, name: &Bytes, deadline: Instant) -> Result<u64, Error> {
         let timeout = self.inner().timeout / 2;
         for attempts in 0.. {
             let call = |mut node: NodeClient, request| async move { node.hello(request).await };
-            let hello = wire::HelloRequest {};
+            let hello = |_keyspace| wire::HelloRequest {};
             match self
                 .send_lease_request(name, hello, timeout, attempts, call)
                 .await
@@ -470,6 +476,25 @@ impl Client {
         }
         Ok(0)
     }
+}
+
+/// Chooses the node for an attempt from `order`, which begins with the presumed leader. Later attempts
+/// go to the other nodes round-robin.
+///
+/// Other zones take turns as soon as half of the local nodes have failed. A renewal has only three
+/// attempts, and could otherwise spend them all on nodes that have lost power.
+fn choose_node<'a>(order: &[&'a RouteNode], zone: &str, attempts: u32) -> Option<&'a RouteNode> {
+    let local = order.iter().filter(|node| node.zone == zone);
+    let failed = local.clone().filter(|node| node.link.is_suspect()).count();
+    let is_zone_failing = 2 * failed >= local.count();
+
+    let mut healthy: Vec<&RouteNode> = order.to_vec();
+    healthy.retain(|node| !node.link.is_suspect() && (node.zone == zone || is_zone_failing));
+    let candidates = if healthy.is_empty() { order } else { &healthy };
+    let index = usize::try_from(attempts)
+        .ok()?
+        .checked_rem(candidates.len())?;
+    candidates.get(index).copied()
 }
 
 fn held_lease_from_wire(

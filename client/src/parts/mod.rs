@@ -127,7 +127,7 @@ impl Parts {
         if view.is_empty() {
             return Ok(());
         }
-        close_view(self.client.inner(), view).await
+        close_view(&self.client, view).await
     }
 }
 
@@ -139,5 +139,5 @@ async fn open_parts(client: &Client, any_time: bool) -> Result<wire::PartsOpenRe
             .parts_open(request)
             .await
     };
-    unary_calls::call_with_retries(client.inner(), "", call).await
+    unary_calls::call_with_retries(client.inner(), "", None, call).await
 }

@@ -179,7 +179,7 @@ async fn fetch_page(
     };
     let started_at = Instant::now();
     loop {
-        match unary_calls::call_with_retries(client.inner(), &part.node, call).await {
+        match unary_calls::call_with_retries(client.inner(), &part.node, None, call).await {
             // Retry without a delay, because the node has already made the request wait.
             Err(error)
                 if error.reason() == reason::RATE_LIMITED
@@ -206,7 +206,7 @@ pub(super) async fn keep_snapshot_alive(client: Client, part_request: wire::Part
     };
     loop {
         let interval = tokio::time::sleep(RENEWAL_INTERVAL);
-        let renewal = unary_calls::call_with_retries(client.inner(), "", call);
+        let renewal = unary_calls::call_with_retries(client.inner(), "", None, call);
         if let Ok(Err(error)) = tokio::time::timeout(RENEWAL_INTERVAL, renewal).await {
             tracing::debug!(%error, "failed to extend the lifetime of the snapshot that a parallel read uses; will retry");
         }

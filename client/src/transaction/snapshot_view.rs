@@ -96,7 +96,7 @@ impl View {
     /// Closes the snapshot. If the call fails, the nodes release the snapshot when it expires.
     pub async fn close(mut self) -> Result<(), Error> {
         self.closed = true;
-        close(self.client.inner(), self.token.clone()).await
+        close(&self.client, self.token.clone()).await
     }
 }
 
@@ -105,13 +105,13 @@ impl Drop for View {
         if self.closed {
             return;
         }
-        let inner = Arc::clone(self.client.inner());
+        let client = self.client.clone();
         let token = std::mem::take(&mut self.token);
         // No request can be sent outside a Tokio runtime. In that case, the nodes release the view
         // when it expires.
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
             drop(runtime.spawn(async move {
-                if let Err(error) = close(&inner, token).await {
+                if let Err(error) = close(&client, token).await {
                     tracing::debug!(%error, "failed to close a read-only snapshot; the nodes release it when it expires");
                 }
             }));
@@ -125,18 +125,19 @@ async fn open(
 ) -> Result<wire::ViewOpenResponse, Error> {
     let call = |attempt: UnaryAttempt| async move {
         let request = attempt.request(wire::ViewOpenRequest {
-            keyspace: keyspace.to_owned(),
+            keyspace: attempt.keyspace.clone(),
             deadline_ms: millis(attempt.timeout).saturating_as::<u32>().max(1),
         });
         let request = crate::link::with_forwarding(request, inner.forward);
         KvClient::new(attempt.channel).view_open(request).await
     };
-    unary_calls::call_with_retries(inner, "", call).await
+    unary_calls::call_with_retries(inner, "", Some(keyspace), call).await
 }
 
 /// Sends one request to close the read-only snapshot whose token is `view`. It is not retried,
 /// because the snapshot expires anyway.
-pub(crate) async fn close(inner: &Arc<SharedClientState>, view: Bytes) -> Result<(), Error> {
+pub(crate) async fn close(client: &Client, view: Bytes) -> Result<(), Error> {
+    let inner = client.inner();
     let call = |attempt: UnaryAttempt| async move {
         let request = attempt.request(wire::ViewCloseRequest { view });
         KvClient::new(attempt.channel).view_close(request).await
@@ -144,6 +145,7 @@ pub(crate) async fn close(inner: &Arc<SharedClientState>, view: Bytes) -> Result
     let choice = NodeChoice {
         name: "",
         rotation: inner.next_rotation(),
+        keyspace: Some(client.keyspace_name()),
     };
     unary_calls::call_once(inner, choice, inner.timeout, call)
         .await

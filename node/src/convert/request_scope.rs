@@ -7,9 +7,10 @@ use meridian_causal::{
 };
 use meridian_core::api::request::{ReadLevel, Request};
 use meridian_core::catalog::users::Permission;
-use meridian_core::catalog::{Catalog, Keyspace};
+use meridian_core::catalog::{Catalog, Keyspace, Mode};
 use meridian_core::ids::ShardId;
 use meridian_core::limits::CONTEXT_SIZE_BYTES_MAX;
+use meridian_proto::routing::SYNC_ONLY_SUFFIX;
 
 use super::api_error::ApiError;
 use crate::access::{Authorized, Permissions, ProtectedResource};
@@ -57,6 +58,27 @@ pub(crate) struct ActionKeys {
     pub(super) otherwise: Vec<Bytes>,
 }
 
+/// Returns the keyspace that a request names. An empty name selects `default`, and a name with
+/// [`SYNC_ONLY_SUFFIX`] selects only a `sync` keyspace.
+pub(crate) fn find_keyspace<'a>(
+    catalog: &'a Catalog,
+    name: &str,
+) -> Result<&'a Keyspace, ApiError> {
+    let sync_only = name.strip_suffix(SYNC_ONLY_SUFFIX);
+    let name = match sync_only.unwrap_or(name) {
+        "" => "default",
+        name => name,
+    };
+
+    match catalog.keyspace_named(name) {
+        Some(keyspace) if sync_only.is_none() || keyspace.policy.mode == Mode::Sync => Ok(keyspace),
+        Some(_) => Err(ApiError::keyspace_not_found(&format!(
+            "{name}{SYNC_ONLY_SUFFIX}"
+        ))),
+        None => Err(ApiError::keyspace_not_found(name)),
+    }
+}
+
 impl<'a> RequestScope<'a> {
     /// Sets the caller's permissions. Until they are set, every operation is denied, and `self` can
     /// only build responses.
@@ -78,7 +100,7 @@ impl<'a> RequestScope<'a> {
     }
 
     /// Looks up the keyspace `name` in `catalog`, and returns the context for a request to it that
-    /// arrived in `zone`. An empty name selects `default`.
+    /// arrived in `zone`.
     pub(crate) fn find(
         catalog: &'a Catalog,
         name: &str,
@@ -88,10 +110,7 @@ impl<'a> RequestScope<'a> {
         if catalog.revision == 0 {
             return Err(ApiError::from_core(meridian_core::Error::NotAdmitted));
         }
-        let name = if name.is_empty() { "default" } else { name };
-        let keyspace = catalog
-            .keyspace_named(name)
-            .ok_or_else(|| ApiError::keyspace_not_found(name))?;
+        let keyspace = find_keyspace(catalog, name)?;
         Ok(Self {
             catalog,
             keyspace,

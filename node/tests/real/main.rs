@@ -102,4 +102,6 @@ mod wan_links;
 #[cfg(test)]
 mod watch;
 #[cfg(test)]
+mod zone_failover;
+#[cfg(test)]
 mod zones;

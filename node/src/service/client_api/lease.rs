@@ -16,6 +16,7 @@ use crate::access::{Authorized, Permissions, Principal};
 use crate::convert::ApiError;
 use crate::convert::leases;
 use crate::convert::request_scope::RequestScope;
+use crate::convert::request_scope::find_keyspace;
 use crate::core_client::CoreCall;
 use crate::cores::RequestKind;
 use crate::service::CallContext;
@@ -69,7 +70,7 @@ impl KvService {
 
     async fn release_lease(&self, keyspace: &str, lease: LeaseRef, timeout: Duration) {
         let catalog = self.calls.shared.catalog();
-        let Some(found) = catalog.keyspace_named(keyspace_or_default(keyspace)) else {
+        let Ok(found) = find_keyspace(&catalog, keyspace) else {
             return;
         };
         let (keyspace, shard) = (found.id, found.shard_of(&lease.name));
