@@ -30,7 +30,11 @@ fn guarantees_hold_with_damaged_values_in_each_mode() {
     let mut detected = 0;
     for mode in [Mode::Async, Mode::Sync, Mode::Snapshot] {
         let mut damaged = 0;
-        for seed in 1..=2 {
+        // Few runs read the value that they damage, so more follow until one has.
+        for seed in 1..=8 {
+            if seed > 2 && detected > 0 {
+                break;
+            }
             let report = run_seed(seed, mode, ScenarioToggle::Always, InjectedBugs::default());
             assert!(report.violation.is_none(), "{:?}", report.failure_line());
             damaged += report.stats.values_damaged;

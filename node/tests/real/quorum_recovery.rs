@@ -3,6 +3,7 @@
 use meridian_proto::admin::v1 as admin;
 use meridian_proto::admin::v1::backups_client::BackupsClient;
 use meridian_proto::admin::v1::nodes_client::NodesClient;
+use meridian_proto::kv::v1 as kv;
 use tonic::{Code, Status};
 
 use crate::cluster::{Cluster, eventually};
@@ -80,10 +81,37 @@ async fn stale_keys(cluster: &Cluster, shard: u32) -> Result<usize, Status> {
     Ok(backups.changed(request).await?.into_inner().entries.len())
 }
 
+/// Waits until the first node serves every shard itself. An alter finishes once a quorum has the data.
+async fn await_complete_replicas(cluster: &Cluster) {
+    for number in 0..40 {
+        let get = kv::Get {
+            key: format!("key{number}").into(),
+            level: Some(kv::ReadLevel {
+                kind: kv::read_level::Kind::Eventual.into(),
+                ..Default::default()
+            }),
+            ..Default::default()
+        };
+        let is_local = async || {
+            let request = kv::GetRequest {
+                keyspace: String::new(),
+                get: Some(get.clone()),
+            };
+            let response = cluster.kv(0).await.get(request).await;
+            match response.map(|response| response.into_inner().served_by) {
+                Ok(Some(server)) if server.node == "n1" => Ok(()),
+                other => Err(other),
+            }
+        };
+        eventually(is_local).await.unwrap();
+    }
+}
+
 #[tokio::test]
 async fn survivor_continues_only_after_the_current_plan_is_accepted() {
     let mut cluster = Cluster::start(&[1, 1, 1], &[]);
     alter_default(&cluster, "sync").await;
+    await_complete_replicas(&cluster).await;
     cluster.put_until_acknowledged(0, "before", "1").await;
     cluster.expect_local(0, "before", &["1"]).await;
     let lost = zone_names(&cluster).await.split_off(1);
