@@ -136,6 +136,14 @@ groups:
           summary: "The disk of node {{ $labels.node }} is nearly full"
           todo: "Enlarge the disk or delete data. As the disk fills up, the node first rejects puts and then also deletes."
 
+      - alert: MeridianDiskSlow
+        expr: meridian_disk_slow > 0
+        for: 1m
+        labels: { severity: ticket }
+        annotations:
+          summary: "The disk of node {{ $labels.node }} is slow or has stalled"
+          todo: "Other nodes lead its shards where they can. Check the disk, and what else uses it."
+
       - alert: MeridianDamagedValues
         expr: meridian_damaged_records > 0
         labels: { severity: ticket }

@@ -161,6 +161,22 @@ tests:
         alertname: MeridianDamagedValues
         exp_alerts: []
 
+  - name: one disk stays slow and another recovers
+    interval: 15s
+    input_series:
+      - series: 'meridian_disk_slow{zone="us-east", node="n1"}'
+        values: "1+0x12"
+      - series: 'meridian_disk_slow{zone="us-east", node="n2"}'
+        values: "1+0x2 0+0x9"
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: MeridianDiskSlow
+        exp_alerts:
+          - exp_labels: { severity: ticket, zone: us-east, node: n1 }
+            exp_annotations:
+              summary: "The disk of node n1 is slow or has stalled"
+              todo: "Other nodes lead its shards where they can. Check the disk, and what else uses it."
+
   - name: one zone gains after a pause and another does not
     interval: 15s
     input_series:

@@ -241,11 +241,17 @@ impl CoreClient {
     }
 
     /// Records a completed request in the metrics, and in the last hour's statistics that the web
-    /// console displays. The reads that serve watches are not client requests, and are omitted.
+    /// console displays. Probes and the reads that serve watches are not client requests, and are omitted.
     pub(crate) fn record_response(&self, done: &CompletedRequest) {
-        if done.ticket.kind == RequestKind::Watch {
+        if matches!(done.ticket.kind, RequestKind::Watch | RequestKind::Probe) {
             return;
         }
+        if done.result.is_ok() && needs_quorum(&done.ticket) {
+            self.shared
+                .successes
+                .record(done.ticket.keyspace, done.ticket.shard);
+        }
+
         let (ticket, latency) = (&done.ticket, done.ticket.started.elapsed());
         let error = done.result.as_ref().err();
         let reason = error.map_or("ok", Error::reason);
@@ -394,6 +400,14 @@ impl CoreClient {
 const TIMED_OUT: Error = Error::DeadlineExceeded {
     effect: EffectStatus::Unknown,
 };
+
+/// Returns whether the success of a request proves that its shard has a quorum.
+fn needs_quorum(ticket: &ResponseTicket) -> bool {
+    use RequestKind::{Add, Delete, Fields, Get, Put, Transact};
+
+    matches!(ticket.kind, Put | Delete | Add | Fields | Transact)
+        || ticket.kind == Get && ticket.level == ReadLevel::Linearizable
+}
 
 fn order_by_slot(done: Vec<CompletedRequest>, count: usize) -> Vec<Result<Response, Error>> {
     let mut by_slot: BTreeMap<u64, Result<Response, Error>> = done

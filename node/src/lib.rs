@@ -23,7 +23,6 @@
 
 mod access;
 mod access_rules;
-mod availability;
 mod catch_up_progress;
 mod change_notifier;
 mod clock;
@@ -34,6 +33,7 @@ mod convert;
 mod core_client;
 mod cores;
 pub mod datadir;
+mod disk_latency;
 mod glob;
 mod health;
 mod history;
@@ -48,6 +48,7 @@ mod pubsub;
 mod reachability;
 mod rebuild;
 mod redis;
+mod round_trips;
 mod run;
 mod script_files;
 mod scrub;

@@ -10,6 +10,18 @@ pub(crate) const DEADLINE_DEFAULT: Duration = Duration::from_secs(5);
 /// by retrying.
 pub(crate) const DEADLINE_MAX: Duration = Duration::from_mins(1);
 
+/// How long the node retries a Redis command by default. It is below the timeouts of common clients, which
+/// would otherwise send the command again.
+pub(crate) const REDIS_ANSWER_DEFAULT: Duration = Duration::from_millis(1_800);
+
+/// Replaces [`REDIS_ANSWER_DEFAULT`] for a `sync` keyspace on long links. A script on several shards takes
+/// five round trips, and needs time for a retry.
+pub(crate) const REDIS_ANSWER_ROUND_TRIPS: u32 = 12;
+
+/// Time after which an fsync that has not returned makes the node unready. It exceeds the pauses of a busy
+/// but working disk, and by then clients with the default timeout have failed.
+pub(crate) const DISK_STALLED_AFTER: Duration = Duration::from_secs(5);
+
 /// Maximum amount by which the timestamp in a client's op id (a write's idempotency key) may be
 /// ahead of the timestamps that nodes issue.
 ///

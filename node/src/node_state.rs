@@ -21,13 +21,16 @@ use crate::change_notifier::ChangeNotifier;
 use crate::clock::Clock;
 use crate::config::{LoopbackName, NodeConfig};
 use crate::cores::RequestMemory;
-use crate::health::NodeHealth;
+use crate::disk_latency::DiskLatency;
+use crate::health::recent_successes::RecentSuccesses;
+use crate::health::{NodeFault, NodeHealth};
 use crate::history::ConsoleHistory;
 use crate::memory::MemoryBudget;
 use crate::metrics::Metrics;
 use crate::pubsub::PubSub;
 use crate::reachability::Reachability;
 use crate::rebuild::RebuildState;
+use crate::round_trips::RoundTrips;
 use crate::script_files::ScriptFiles;
 use crate::scrub::ScrubTracker;
 use crate::tls::NodeTls;
@@ -59,6 +62,8 @@ pub(crate) struct NodeState {
     pub(crate) joins: bool,
     pub(crate) clock: Clock,
     pub(crate) reachability: Reachability,
+    pub(crate) round_trips: RoundTrips,
+    pub(crate) disk_latency: DiskLatency,
     pub(crate) tls: Arc<NodeTls>,
     pub(crate) metrics: Metrics,
     pub(crate) memory: MemoryBudget,
@@ -97,6 +102,7 @@ pub(crate) struct NodeState {
     /// The number of stored records whose value is known to be corrupted on disk.
     damaged_records: AtomicUsize,
     health: watch::Sender<Arc<NodeHealth>>,
+    pub(crate) successes: RecentSuccesses,
     /// The number of requests that were submitted to the core threads and have no response yet.
     in_flight: AtomicUsize,
     store_failure: watch::Sender<Option<String>>,
@@ -133,6 +139,8 @@ impl NodeState {
             catch_ups: watch::Sender::default(),
             clock,
             reachability: Reachability::default(),
+            round_trips: RoundTrips::default(),
+            disk_latency: DiskLatency::default(),
             tls: Arc::clone(tls),
             metrics: Metrics::new(&tls.rejections),
             memory: config.memory,
@@ -155,6 +163,7 @@ impl NodeState {
             stalled_cores: AtomicUsize::new(0),
             damaged_records: AtomicUsize::new(0),
             health: watch::Sender::default(),
+            successes: RecentSuccesses::default(),
             in_flight: AtomicUsize::new(0),
             store_failure: watch::Sender::new(None),
             change_notifier: Arc::default(),
@@ -386,9 +395,17 @@ impl NodeState {
         let accepts_puts = matches!(disk, NodeCondition::Healthy | NodeCondition::DiskTight);
         if accepts_puts && (self.is_damaged() || self.rebuild.is_requested()) {
             NodeCondition::Damaged
+        } else if disk == NodeCondition::Healthy && self.responds_slowly() {
+            NodeCondition::Slow
         } else {
             disk
         }
+    }
+
+    fn responds_slowly(&self) -> bool {
+        self.disk_latency.is_slow()
+            || self.disk_latency.is_stalled()
+            || self.health().fault == Some(NodeFault::CutOff)
     }
 
     /// Returns whether this node has found damaged data in its store, or a replica that differs from both others.
@@ -472,18 +489,17 @@ impl NodeState {
         }
     }
 
-    /// Returns the reason why the entire node is not serving, or `None` if there is no node-wide
-    /// problem.
-    pub(crate) fn not_serving_reason(&self) -> Option<String> {
-        if let Some(reason) = self.store_failure() {
-            return Some(reason);
+    /// Returns why this node should get no requests at all, if there is a reason.
+    pub(crate) fn fault(&self) -> Option<NodeFault> {
+        if self.is_draining() || self.store_failure().is_some() {
+            Some(NodeFault::Stopping)
+        } else if !self.is_member() {
+            Some(NodeFault::NotAdmitted)
+        } else if self.invalid_store_reason().is_some() {
+            Some(NodeFault::InvalidStore)
+        } else {
+            self.health().fault
         }
-        if self.is_draining() {
-            return Some("the node is shutting down".to_owned());
-        }
-        let is_full = self.disk_condition() == NodeCondition::DiskFull;
-        let full = is_full.then(|| "the disk is full".to_owned());
-        self.invalid_store_reason().or(full)
     }
 
     /// Records that the store has failed, which makes the node exit with an error. Only the first

@@ -33,6 +33,8 @@ struct PeerContact {
     /// the peer.
     at: Instant,
     has_message: bool,
+    /// Whether another node relays the cores' messages to the peer.
+    is_relayed: bool,
 }
 
 impl Reachability {
@@ -44,6 +46,7 @@ impl Reachability {
         let initial = PeerContact {
             at: Instant::now(),
             has_message: false,
+            is_relayed: false,
         };
         for node in nodes {
             contacts.entry(node).or_insert(initial);
@@ -53,11 +56,22 @@ impl Reachability {
     /// Records that a message from `node` has arrived.
     pub(crate) fn record_message(&self, node: NodeId) {
         if let Some(contact) = self.contacts().get_mut(&node) {
-            *contact = PeerContact {
-                at: Instant::now(),
-                has_message: true,
-            };
+            (contact.at, contact.has_message) = (Instant::now(), true);
         }
+    }
+
+    /// Records for which nodes the cores use a relay.
+    pub(crate) fn set_relayed(&self, is_relayed: impl Fn(NodeId) -> bool) {
+        for (node, contact) in self.contacts().iter_mut() {
+            contact.is_relayed = is_relayed(*node);
+        }
+    }
+
+    /// Returns whether `node` is running, but can be reached only through a relay.
+    pub(crate) fn is_relayed(&self, node: NodeId) -> bool {
+        self.contacts()
+            .get(&node)
+            .is_some_and(|contact| contact.is_relayed)
     }
 
     /// Returns the time since the last contact with `node` if it is unreachable, and `None`
@@ -136,7 +150,12 @@ mod tests {
         level: Option<FeatureLevel>,
     ) -> Option<Duration> {
         let at = Instant::now();
-        PeerContact { at, has_message }.unreachable_for(at + after, level)
+        let contact = PeerContact {
+            at,
+            has_message,
+            is_relayed: false,
+        };
+        contact.unreachable_for(at + after, level)
     }
 
     #[test]

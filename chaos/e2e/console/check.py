@@ -41,9 +41,9 @@ def check_cut(page: Page) -> float:
     cut_off()
     noticed = page.shows("eu-west", "#headline")
     page.shows("Zone eu-west has been down or partitioned since", "#headline")
-    page.shows("Keyspace orders rejects writes in eu-west. Other requests are served normally.", "#headline")
+    page.shows("Keyspace orders rejects reads and writes in eu-west. Other requests are served normally.", "#headline")
     page.shows("partitioned", "#map")
-    page.until("kv says so, too", lambda: "Keyspace orders rejects writes in eu-west. Other requests are served normally." in kv("status").splitlines()[0])
+    page.until("kv says so, too", lambda: "Keyspace orders rejects reads and writes in eu-west. Other requests are served normally." in kv("status").splitlines()[0])
     assert page.driver.execute_script("return getSelection().toString()").strip() == "us-east"
     page.driver.execute_script("getSelection().empty()")
     page.keep("Cut")

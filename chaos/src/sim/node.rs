@@ -15,6 +15,7 @@ use std::sync::Arc;
 
 use az::SaturatingAs;
 use meridian_causal::ZoneId;
+use meridian_core::api::disk_speed::DiskSpeed;
 use meridian_core::api::inputs_outputs::{Observation, ReleasedRead};
 use meridian_core::api::link_delays::LinkDelays;
 use meridian_core::api::node_condition::NodeCondition;
@@ -98,6 +99,10 @@ pub struct SimNode {
     pub boot: u64,
     /// The factor by which the disk is slower than normal.
     pub disk_slowdown: u64,
+    /// The node's measurements of its disk.
+    pub disk_speed: DiskSpeed,
+    /// The virtual time at which the node measures its disk again.
+    pub disk_probe_due: u64,
     /// The extra delay for the next synced write.
     pub stall_ns: u64,
     /// Whether the node's disk has enough free space, is low on space, or is full.
@@ -221,6 +226,8 @@ impl SimNode {
             ),
             boot: 0,
             disk_slowdown: 1,
+            disk_speed: DiskSpeed::default(),
+            disk_probe_due: 0,
             stall_ns: 0,
             condition: NodeCondition::default(),
             peer_conditions: BTreeMap::new(),
@@ -596,6 +603,14 @@ impl SimNode {
         self.clock
             .observe_stamp(virtual_ns, slot.core.max_op_id_stamp_ms());
         NextCoreStep::Continue
+    }
+
+    /// Returns the mean duration of a synced write, without stalls.
+    pub const fn mean_sync_ns(&self) -> u64 {
+        self.disk_profile
+            .sync_ns_min
+            .midpoint(self.disk_profile.sync_ns_max)
+            * self.disk_slowdown
     }
 
     fn draw_sync_ns(&mut self) -> u64 {

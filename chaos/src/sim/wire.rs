@@ -104,9 +104,8 @@ fn recode<T: Serialize + DeserializeOwned>(value: &mut T) -> Result<(), RecordEr
 
 #[cfg(test)]
 mod tests {
-    use meridian_core::api::replica_health::ReplicaHealth;
-    use meridian_core::api::request::{ControlRequest, Request, Response};
-    use meridian_core::ids::{NodeId, RequestId};
+    use meridian_core::api::request::{ControlRequest, Request};
+    use meridian_core::ids::RequestId;
 
     use super::*;
 
@@ -133,23 +132,5 @@ mod tests {
             violation.message.contains("Request::UpgradeFinish"),
             "{violation:?}"
         );
-    }
-
-    #[test]
-    fn field_that_is_not_encoded_arrives_only_within_a_node() {
-        let response = |reached_by_peers| PeerMessage::ForwardResponse {
-            id: RequestId(1),
-            result: Box::new(Ok(Response::ReplicaHealth(Box::new(ReplicaHealth {
-                reached_by_peers,
-                ..ReplicaHealth::default()
-            })))),
-        };
-        let sent = response([NodeId(2)].into());
-        let mut message = sent.clone();
-
-        link(1, 11).transmit(0, &mut message).unwrap();
-        assert_eq!(message, sent);
-        link(0, 11).transmit(0, &mut message).unwrap();
-        assert_eq!(message, response([].into()));
     }
 }

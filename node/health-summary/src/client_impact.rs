@@ -56,29 +56,79 @@ pub(crate) fn describe(view: &ClusterView<'_>, first: &Finding) -> String {
     )
 }
 
+/// The requests that a keyspace rejects in some place.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Rejected {
+    All,
+    Writes,
+    Reads,
+}
+
+impl Rejected {
+    const fn describe(self) -> &'static str {
+        match self {
+            Self::All => "reads and writes",
+            Self::Writes => "writes",
+            Self::Reads => "reads",
+        }
+    }
+
+    /// Returns the most that the node with `status` rejects in `keyspace`.
+    fn reported(
+        view: &ClusterView<'_>,
+        status: &pb::StatusResponse,
+        keyspace: &pb::Keyspace,
+    ) -> Option<Self> {
+        let is_own = |rejection: &&pb::Refusal| rejection.keyspace == keyspace.name;
+        let kind = |rejection: &pb::Refusal| {
+            if is_mirror_outage(view, keyspace) {
+                Self::Reads
+            } else if rejection.reads {
+                Self::All
+            } else {
+                Self::Writes
+            }
+        };
+
+        let default_reads = status
+            .refused_default_reads
+            .iter()
+            .filter(is_own)
+            .map(|_| Self::Reads);
+        status
+            .refused
+            .iter()
+            .filter(is_own)
+            .map(kind)
+            .chain(default_reads)
+            .min()
+    }
+}
+
 fn describe_rejections(view: &ClusterView<'_>) -> Vec<String> {
-    let mut by_location: BTreeMap<(Vec<&str>, &str), Vec<&str>> = BTreeMap::new();
+    let mut by_location: BTreeMap<(Rejected, Vec<&str>), Vec<&str>> = BTreeMap::new();
     let down_zones = find_down_zones(view);
     for keyspace in &view.topology.keyspaces {
-        let requests = if is_mirror_outage(view, keyspace) {
-            "reads"
-        } else {
-            "writes"
-        };
-        by_location
-            .entry((rejecting_locations(view, keyspace, &down_zones), requests))
-            .or_default()
-            .push(&keyspace.name);
+        for requests in [Rejected::All, Rejected::Writes, Rejected::Reads] {
+            let locations = view.names_matching(|node| {
+                rejected_at(view, node, keyspace, &down_zones) == Some(requests)
+            });
+            by_location
+                .entry((requests, locations))
+                .or_default()
+                .push(&keyspace.name);
+        }
     }
-    by_location.retain(|(locations, _), _| !locations.is_empty());
-    let clause = |((locations, requests), names): ((Vec<&str>, &str), Vec<&str>)| {
+    by_location.retain(|(_, locations), _| !locations.is_empty());
+
+    let clause = |((requests, locations), names): ((Rejected, Vec<&str>), Vec<&str>)| {
         let location = if locations == view.zones() {
             "all zones".to_owned()
         } else {
             join_names(&locations)
         };
         let subject = keyspaces_with_verb(&names, "rejects", "reject");
-        format!("{subject} {requests} in {location}")
+        format!("{subject} {} in {location}", requests.describe())
     };
     let mut clauses: Vec<String> = by_location.into_iter().map(clause).collect();
     clauses.extend(describe_mirrors(view, &down_zones));
@@ -108,43 +158,33 @@ fn find_down_zones<'a>(view: &ClusterView<'a>) -> Vec<&'a str> {
     view.zones().into_iter().filter(is_down).collect()
 }
 
-/// Returns the zones and nodes that reject requests for `keyspace`, according to the nodes' own
-/// reports.
+/// Returns the requests to `keyspace` that fail at `node`, according to the nodes' own reports.
 ///
-/// For a `sync` keyspace, the result also includes `down_zones`. An isolated zone cannot reach a
-/// majority of the zones, so no report from it is needed.
-fn rejecting_locations<'a>(
-    view: &ClusterView<'a>,
+/// A `sync` keyspace rejects everything in `down_zones`. An isolated zone cannot reach a majority of the
+/// zones, so no report from it is needed.
+fn rejected_at(
+    view: &ClusterView<'_>,
+    node: &NodeWithStatus<'_>,
     keyspace: &pb::Keyspace,
     down_zones: &[&str],
-) -> Vec<&'a str> {
-    let reports_rejection = |node: &NodeWithStatus<'_>| {
-        node.status.is_some_and(|status| {
-            status
-                .refused
-                .iter()
-                .any(|entry| entry.keyspace == keyspace.name)
-        })
-    };
-    let has_replica = |status: &pb::StatusResponse| {
-        let mut replicated = status
-            .keyspaces
-            .iter()
-            .filter(|entry| entry.groups > 0)
-            .flat_map(|entry| &entry.keyspace);
-        replicated.any(|entry| entry.id == keyspace.id)
-    };
-    // A node that has no replica, or did not respond, is assumed to be in the same state as the
-    // other nodes of its zone.
-    let zone_rejects = |node: &NodeWithStatus<'_>| {
-        view.nodes_of(node.zone).any(reports_rejection) && !node.status.is_some_and(has_replica)
-    };
-    let is_cut_off = |zone: &str| keyspace.mode == "sync" && down_zones.contains(&zone);
+) -> Option<Rejected> {
     // Clients do not connect to a witness.
-    view.names_matching(|node| {
-        !view.is_witness(node.zone)
-            && (reports_rejection(node) || zone_rejects(node) || is_cut_off(node.zone))
-    })
+    if view.is_witness(node.zone) {
+        return None;
+    }
+    if keyspace.mode == "sync" && down_zones.contains(&node.zone) {
+        return Some(Rejected::All);
+    }
+
+    let reported = |status| Rejected::reported(view, status, keyspace);
+    match node.status {
+        Some(status) => reported(status),
+        // A node that did not respond is assumed to be in the same state as the others of its zone.
+        None => view
+            .nodes_of(node.zone)
+            .filter_map(|other| reported(other.status?))
+            .min(),
+    }
 }
 
 /// Describes the snapshot keyspaces whose home zone is down or partitioned from one of their
@@ -164,7 +204,7 @@ fn describe_mirrors(view: &ClusterView<'_>, down_zones: &[&str]) -> impl Iterato
         } else if policy
             .zones
             .iter()
-            .any(|zone| view.partition_ms(&policy.home, zone).is_some())
+            .any(|zone| view.is_cut_off(&policy.home, zone))
         {
             stale.push(name);
         } else if view

@@ -8,6 +8,9 @@ use meridian_proto::admin::v1 as pb;
 use crate::format::format_time;
 use crate::recovery_commands;
 
+/// The feature level of the first release in which a third zone relays messages.
+const ZONE_RELAY_LEVEL: u32 = 12;
+
 /// A node of the cluster, with its status if it responded to the status request.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct NodeWithStatus<'a> {
@@ -121,6 +124,24 @@ impl<'a> ClusterView<'a> {
             .get(&(zone, other))
             .max(self.partitions_ms.get(&(other, zone)))
             .copied()
+    }
+
+    /// Returns the other zones that reach both `zone` and `other`, and so relay their messages.
+    pub(crate) fn relay_zones(&self, zone: &str, other: &str) -> Vec<&'a str> {
+        let has_relays = self
+            .statuses()
+            .any(|status| status.level >= ZONE_RELAY_LEVEL);
+        let mut zones = self.zones();
+        zones.retain(|third| {
+            let reaches = |end| end != *third && self.partition_ms(third, end).is_none();
+            has_relays && self.has_responded(third) && reaches(zone) && reaches(other)
+        });
+        zones
+    }
+
+    /// Returns whether two zones are partitioned, and no third zone relays their messages.
+    pub(crate) fn is_cut_off(&self, zone: &str, other: &str) -> bool {
+        self.partition_ms(zone, other).is_some() && self.relay_zones(zone, other).is_empty()
     }
 
     /// Returns for how many milliseconds `zone` has been partitioned from all other zones, or

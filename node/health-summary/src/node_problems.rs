@@ -25,9 +25,13 @@ pub(crate) fn findings(view: &ClusterView<'_>) -> Vec<Finding> {
         .collect();
     for status in view.statuses() {
         found.extend(
-            [check_disk(status), check_certificate(status, view.now_ms)]
-                .into_iter()
-                .flatten(),
+            [
+                check_disk(status),
+                check_disk_speed(status),
+                check_certificate(status, view.now_ms),
+            ]
+            .into_iter()
+            .flatten(),
         );
         found.extend(crate::store_damage::findings(status));
         found.extend(status.clocks_apart.iter().map(clock_skew_finding));
@@ -46,9 +50,14 @@ pub(crate) fn findings(view: &ClusterView<'_>) -> Vec<Finding> {
     }
     found.extend(stale_mirror_findings(view).chain(check_saturation(view)));
     found.extend(
-        [check_lag(view), check_replicas(view), check_leaders(view)]
-            .into_iter()
-            .flatten(),
+        [
+            check_distance(view),
+            check_lag(view),
+            check_replicas(view),
+            check_leaders(view),
+        ]
+        .into_iter()
+        .flatten(),
     );
     let mut seen = BTreeSet::new();
     found.retain(|item| seen.insert(item.what.clone()));
@@ -105,6 +114,19 @@ fn check_disk(status: &pb::StatusResponse) -> Option<Finding> {
         )
         .with_location(&status.node),
     )
+}
+
+fn check_disk_speed(status: &pb::StatusResponse) -> Option<Finding> {
+    let (node, ms) = (&status.node, status.slow_disk_sync_us? / 1_000);
+    let problem = format!("The disk of node {node} is slow: an fsync takes {ms} ms");
+    let advice =
+        "Other nodes lead its shards where they can. Check the disk, and what else uses it.";
+    let finding = if status.serving {
+        Finding::warn(problem, advice)
+    } else {
+        Finding::bad(problem, advice)
+    };
+    Some(finding.with_location(node))
 }
 
 fn check_copy_pause(status: &pb::StatusResponse) -> Option<Finding> {
@@ -266,6 +288,24 @@ fn check_saturation(view: &ClusterView<'_>) -> Option<Finding> {
         .then(|| Finding::warn(problem, advice).with_command("kv zone list".to_owned()))
 }
 
+/// Reports the longest round trip between two zones, if it exceeds the supported limit.
+fn check_distance(view: &ClusterView<'_>) -> Option<Finding> {
+    let links = view.statuses().flat_map(|status| {
+        status
+            .distant_zones
+            .iter()
+            .map(move |to| (&status.zone, to))
+    });
+    let (from, to) = links.max_by_key(|(_, to)| to.round_trip_ms)?;
+
+    let problem = format!(
+        "The round trip from zone {from} to zone {} is {} ms, above the supported {} ms",
+        to.zone, to.round_trip_ms, to.limit_ms
+    );
+    let advice = "Requests that wait for both zones may time out. Check the route between them.";
+    Some(Finding::warn(problem, advice))
+}
+
 fn check_lag(view: &ClusterView<'_>) -> Option<Finding> {
     let backlogs = view.statuses().flat_map(|status| {
         status
@@ -286,7 +326,7 @@ fn check_lag(view: &ClusterView<'_>) -> Option<Finding> {
             .max()
             .unwrap_or(0);
     let slow = backlogs.filter(|(from, waiting)| {
-        waiting.lag_ms > threshold_ms && view.partition_ms(from, &waiting.zone).is_none()
+        waiting.lag_ms > threshold_ms && !view.is_cut_off(from, &waiting.zone)
     });
     let (from, worst) = slow.max_by_key(|(_, waiting)| waiting.lag_ms)?;
     let problem = format!(

@@ -172,7 +172,7 @@ fn partitioned_zone_is_reported_once_with_its_rejections_and_backlog() {
 #[test]
 fn unreachable_zone_gets_the_suggestion_to_retire_it() {
     let summary = zone_a_partitioned().without("a").expect_text("Zone a has been down or partitioned since 14:02 UTC. Keyspace orders rejects \
-        writes in a. Other requests are served normally. At least 1 write is waiting to be replicated.");
+        reads and writes in a. Other requests are served normally. At least 1 write is waiting to be replicated.");
     assert_eq!(
         summary.findings[0].command.as_deref(),
         Some("kv zone retire a")
@@ -186,7 +186,7 @@ fn retirement_is_not_suggested_without_a_control_quorum() {
         .without("a")
         .with("c1", |status| status.control_leader.clear());
     let summary = cluster.expect_text("Zone a has been down or partitioned since 14:02 UTC. Keyspace orders rejects \
-        writes in a. Other requests are served normally. At least 1 write is waiting to be replicated.");
+        reads and writes in a. Other requests are served normally. At least 1 write is waiting to be replicated.");
     assert_eq!(summary.findings[0].command, None);
     assert!(summary.findings[0].advice.contains("has no quorum"));
 }
@@ -194,7 +194,7 @@ fn retirement_is_not_suggested_without_a_control_quorum() {
 #[test]
 fn suggested_promotion_names_a_mirror_that_responds() {
     ClusterStatuses::healthy().partition("b", &["a", "c"]).without("b").expect_text(
-        "Zone b has been down or partitioned since 14:02 UTC. Keyspace orders rejects writes in b. Keyspace prices has an \
+        "Zone b has been down or partitioned since 14:02 UTC. Keyspace orders rejects reads and writes in b. Keyspace prices has an \
         unreachable home (primary) zone. To accept writes in another zone, promote that zone's read-only mirror (kv promote \
         prices --zone a --force). Other requests are served normally.",
     );
@@ -202,7 +202,7 @@ fn suggested_promotion_names_a_mirror_that_responds() {
 
 #[test]
 fn isolated_zone_reports_other_zones_as_unknown_and_suggests_no_retirement() {
-    let summary = zone_a_partitioned().without("b").without("c").expect_text("Zone a has been partitioned from the other zones since 14:02 UTC. \
+    let summary = zone_a_partitioned().without("b").without("c").expect_text("Zones b and c have been down or unreachable from zone a since 14:02 UTC. \
         Keyspace orders rejects writes in a. It is unknown whether requests to b and c are being served. At least 23 writes are \
         waiting to be replicated.");
     assert!(
@@ -493,5 +493,47 @@ fn replica_that_was_erased_for_a_snapshot_is_a_finding() {
     assert_eq!(
         statuses.summary_with(|_| {}).findings[0].what,
         "Node b1 has erased 2 replicas to make room for a snapshot"
+    );
+}
+
+#[test]
+fn cut_link_names_the_zone_that_relays_and_leaves_mirrors_current() {
+    ClusterStatuses::healthy().with("", |status| status.level = 12).partition("a", &["b"]).expect_text(
+        "The network link between zones a and b has been down since 14:02 UTC, and their messages pass through c. Reads and writes \
+        are served normally.",
+    );
+}
+
+#[test]
+fn failing_reads_are_named_instead_of_being_served_normally() {
+    let rejection = |keyspace: &str| pb::Refusal {
+        keyspace: keyspace.into(),
+        reads: true,
+        ..Default::default()
+    };
+    let cluster = ClusterStatuses::healthy().with("a", |status| {
+        (status.serving, status.reason) = (false, "why".into());
+        status.refused.push(rejection("orders"));
+        status.refused_default_reads.push(rejection("carts"));
+    });
+    cluster.expect_text(
+        "Node a1 is rejecting some or all requests (why). Keyspace orders rejects reads and writes in a. Keyspace carts rejects reads \
+        in a. Other requests are served normally.",
+    );
+}
+
+#[test]
+fn slow_disk_and_excessive_round_trip_are_named() {
+    ClusterStatuses::healthy()
+        .with("b2", |status| status.slow_disk_sync_us = Some(251_000))
+        .expect_text("The disk of node b2 is slow: an fsync takes 251 ms. Reads and writes are served normally.");
+
+    let distant = pb::DistantZone {
+        zone: "c".into(),
+        round_trip_ms: 900,
+        limit_ms: 600,
+    };
+    ClusterStatuses::healthy().with("a1", |status| status.distant_zones.push(distant.clone())).expect_text(
+        "The round trip from zone a to zone c is 900 ms, above the supported 600 ms. Reads and writes are served normally.",
     );
 }

@@ -49,6 +49,18 @@ fn isolated_zone_finding(view: &ClusterView<'_>, zone: &str, ms: u64) -> Finding
     if view.is_witness(zone) && !view.is_quorum_lost() {
         return crate::witnesses::unreachable_finding(view, zone, &since);
     }
+    if view.is_from_isolated_zone() {
+        // One zone cannot tell whether the others are down or its own network has failed.
+        let mut others = view.zones();
+        others.retain(|other| *other != zone);
+        return Finding::bad(
+            format!(
+                "Zones {} have been down or unreachable from zone {zone} {since}",
+                join_names(&others)
+            ),
+            "Check whether their nodes are running, and then the network.",
+        );
+    }
     if view.has_responded(zone) {
         return Finding::bad(
             format!("Zone {zone} has been partitioned from the other zones {since}"),
@@ -68,10 +80,21 @@ fn isolated_zone_finding(view: &ClusterView<'_>, zone: &str, ms: u64) -> Finding
 
 fn check_zone_link(view: &ClusterView<'_>, zone: &str, other: &str) -> Option<Finding> {
     let since = view.format_since(view.partition_ms(zone, other)?);
-    Some(Finding::bad(
-        format!("The network link between zones {zone} and {other} has been down {since}"),
-        NETWORK_ADVICE,
-    ))
+    let problem =
+        format!("The network link between zones {zone} and {other} has been down {since}");
+
+    let relays = view.relay_zones(zone, other);
+    Some(if relays.is_empty() {
+        Finding::bad(problem, NETWORK_ADVICE)
+    } else {
+        Finding::bad(
+            format!(
+                "{problem}, and their messages pass through {}",
+                join_names(&relays)
+            ),
+            "Check the network. Until the link is restored, requests between the two zones are slower, and Pub/Sub messages are lost.",
+        )
+    })
 }
 
 fn check_node<'a>(view: &ClusterView<'a>, node: &NodeWithStatus<'a>) -> Option<Finding> {

@@ -101,8 +101,8 @@ pub struct NodeConfig {
     pub loopback_names: Vec<LoopbackName>,
     /// The keyspaces that Redis clients select, indexed by database number.
     pub redis_databases: Vec<String>,
-    /// How long the node retries a Redis command before it returns an error.
-    pub redis_retry_timeout: Duration,
+    /// How long the node retries a Redis command before it returns an error, if that is configured.
+    pub redis_retry_timeout: Option<Duration>,
     /// Combined rate limit for all parallel reads (keyspace scans that are split into parts) on
     /// this node, in bytes per second.
     pub parts_bytes_per_s: u64,
@@ -134,6 +134,8 @@ pub struct NodeConfig {
     pub store: meridian_storage::RocksOptions,
     /// How long open requests may take to finish during shutdown.
     pub drain_timeout: Duration,
+    /// How long an fsync may hang before the node exits. If `None`, it never does.
+    pub disk_stall_timeout: Option<Duration>,
     /// The settings of the background scrub and of automatic rebuilds.
     pub scrub: ScrubConfig,
     /// The permissions of a client that has a certificate but no user account.
@@ -206,12 +208,7 @@ impl NodeConfig {
             console_hosts: console_hosts(&file.console_hosts)?,
             rehearse_command: file.rehearse_command.clone(),
             redis_databases: redis_databases(&file.redis_databases)?,
-            redis_retry_timeout: Duration::from_millis(in_range(
-                "redis_answer_ms",
-                file.redis_answer_ms,
-                100,
-                DEADLINE_MAX.as_millis().saturating_as::<u64>(),
-            )?),
+            redis_retry_timeout: file.redis_answer_ms.map(redis_retry_timeout).transpose()?,
             parts_bytes_per_s: in_range(
                 "parts_bytes_per_s",
                 file.parts_bytes_per_s,
@@ -241,6 +238,7 @@ impl NodeConfig {
                 0,
                 DRAIN_MS_MAX,
             )?),
+            disk_stall_timeout: disk_stall_timeout(file.disk_stall_ms)?,
             grants: file.grants,
             scrub: validated_scrub(file.scrub)?,
             metrics_addrs: cluster.metrics_addrs,
@@ -249,6 +247,22 @@ impl NodeConfig {
             node,
         })
     }
+}
+
+fn disk_stall_timeout(ms: u64) -> Result<Option<Duration>, ConfigError> {
+    if ms == 0 {
+        return Ok(None);
+    }
+    let min = crate::limits::DISK_STALLED_AFTER
+        .as_millis()
+        .saturating_as::<u64>();
+    let ms = in_range("disk_stall_ms", ms, min, u64::from(u32::MAX))?;
+    Ok(Some(Duration::from_millis(ms)))
+}
+
+fn redis_retry_timeout(ms: u64) -> Result<Duration, ConfigError> {
+    let max = DEADLINE_MAX.as_millis().saturating_as::<u64>();
+    in_range("redis_answer_ms", ms, 100, max).map(Duration::from_millis)
 }
 
 /// Validates the number of entries in `redis_databases`. The keyspaces are not checked, because

@@ -89,8 +89,9 @@ pub struct ConfigFile {
     pub rehearse_command: Vec<String>,
     /// The keyspaces that Redis clients select, indexed by database number from 0.
     pub redis_databases: Vec<String>,
-    /// How long the node retries a Redis command before it returns an error, in milliseconds.
-    pub redis_answer_ms: u64,
+    /// How long the node retries a Redis command before it returns an error, in milliseconds. If
+    /// unset, the time follows the round trip between zones.
+    pub redis_answer_ms: Option<u64>,
     /// Combined rate limit for all parallel reads (keyspace scans that are split into parts) on
     /// this node, in bytes per second.
     pub parts_bytes_per_s: u64,
@@ -98,6 +99,8 @@ pub struct ConfigFile {
     pub default_shards: Option<u16>,
     /// How long open requests may take to finish during shutdown, in milliseconds.
     pub drain_ms: u64,
+    /// How long an fsync may hang before the node exits, in milliseconds. 0 means that it never does.
+    pub disk_stall_ms: u64,
     /// Format of the log output.
     pub log_format: LogFormat,
     /// Timer settings, such as the Raft tick, heartbeat and election intervals.
@@ -140,10 +143,11 @@ impl Default for ConfigFile {
             console_hosts: Vec::new(),
             rehearse_command: Vec::new(),
             redis_databases: vec!["default".to_owned()],
-            redis_answer_ms: 1_800,
+            redis_answer_ms: None,
             parts_bytes_per_s: crate::limits::PARTS_BYTES_PER_S_DEFAULT,
             default_shards: None,
             drain_ms: 10_000,
+            disk_stall_ms: 60_000,
             log_format: LogFormat::Text,
             timing: TimingSection::default(),
             bounds: SizeLimitsSection::default(),
@@ -234,6 +238,7 @@ impl TimingSection {
             tick_ms,
             heartbeat_ticks,
             election_ticks,
+            is_election_fixed: self.election_ticks.is_some() || tick_ms != defaults.tick_ms,
             control_factor,
             exchange_interval_ms,
             ..defaults

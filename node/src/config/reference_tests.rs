@@ -177,6 +177,6 @@ fn missing_and_extra_rows_of_the_configuration_reference_are_detected() {
 
 #[test]
 fn wrong_default_in_the_configuration_reference_is_detected() {
-    let edited = read_file(PAGE).replace("| `1800` |", "| `1900` |");
-    assert_eq!(problems(&edited), ["wrong default: redis_answer_ms = 1900"]);
+    let edited = read_file(PAGE).replace("to 120000 | `10000` |", "to 120000 | `9000` |");
+    assert_eq!(problems(&edited), ["wrong default: drain_ms = 9000"]);
 }

@@ -244,6 +244,10 @@ fn out_of_range_numbers_and_unknown_fields_are_rejected() {
         ("drain_ms = 999999999", "drain_ms"),
         ("[scrub]\nbytes_per_s = 0", "scrub.bytes_per_s is 0"),
         (
+            "disk_stall_ms = 60",
+            "disk_stall_ms is 60, but must be between 5000",
+        ),
+        (
             "redis_answer_ms = 5",
             "redis_answer_ms is 5, but must be between 100",
         ),

@@ -18,7 +18,8 @@ use crate::links::{PeerStatusSample, StatusProvider};
 /// How long a fetched status is reused for all requests.
 const CACHE_TTL: Duration = Duration::from_secs(1);
 
-/// Timeout for fetching a peer's status. The status of a slower peer is displayed as unknown.
+/// Timeout for fetching a peer's status, in addition to the round trip. The status of a slower peer is
+/// displayed as unknown.
 const PEER_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The undecoded status response and round-trip time of each node that responded, including this
@@ -76,7 +77,8 @@ impl StatusCache {
         let peers = catalog.nodes.iter();
         let peers = peers.filter(|(id, node)| **id != shared.node && !node.is_pending_join());
         let peer_samples = peers.map(|(id, _)| async {
-            let sample = timeout(PEER_TIMEOUT, self.calls.links.fetch_status(*id)).await;
+            let limit = PEER_TIMEOUT + shared.round_trips.longest();
+            let sample = timeout(limit, self.calls.links.fetch_status(*id)).await;
             Some((*id, sample.ok()??))
         });
         let (local, peer_samples) = tokio::join!((self.local_status.0)(), join_all(peer_samples));

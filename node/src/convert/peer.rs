@@ -191,6 +191,7 @@ pub(crate) const fn condition_to_wire(condition: NodeCondition) -> pb::Fitness {
         NodeCondition::Stopping => pb::Fitness::Stopping,
         NodeCondition::Damaged => pb::Fitness::Damaged,
         NodeCondition::DiskTight => pb::Fitness::Tight,
+        NodeCondition::Slow => pb::Fitness::Slow,
     }
 }
 
@@ -205,6 +206,7 @@ pub(crate) fn condition_from_wire(condition: i32) -> NodeCondition {
         Ok(pb::Fitness::Stopping) => NodeCondition::Stopping,
         Ok(pb::Fitness::Damaged) => NodeCondition::Damaged,
         Ok(pb::Fitness::Tight) => NodeCondition::DiskTight,
+        Ok(pb::Fitness::Slow) => NodeCondition::Slow,
     }
 }
 

@@ -59,6 +59,7 @@ impl CoreThread {
     /// Rejects incoming requests for the duration of `timeout`, because no new work can start while
     /// the disk is full. Then fails the pending requests whose deadline has passed.
     fn reject_requests_for(&mut self, timeout: Duration) -> LoopControl {
+        self.depth.turns.fetch_add(1, Ordering::Relaxed);
         let until = Instant::now() + timeout;
         loop {
             let remaining = until.saturating_duration_since(Instant::now());

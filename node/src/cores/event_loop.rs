@@ -238,6 +238,7 @@ impl CoreThread {
                 NextLoopAction::Poll => Instant::now(),
                 NextLoopAction::Stop => return,
             };
+            self.depth.turns.fetch_add(1, Ordering::Relaxed);
             let flow = self.collect_inputs(until);
             if Instant::now() >= next_tick {
                 // Check the certainty before reading the clock, so that a clock reported as certain
@@ -479,6 +480,9 @@ impl CoreThread {
 
     /// Sends the routes to unreachable nodes to the other cores.
     pub(super) fn publish_peer_routes(&self, routes: &Arc<PeerRoutes>) {
+        self.shared
+            .reachability
+            .set_relayed(|node| routes.relays.contains_key(&node));
         for other in &self.other_inboxes {
             drop(other.send(InboxItem::PeerRoutes(Arc::clone(routes))));
         }

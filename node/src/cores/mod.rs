@@ -131,6 +131,8 @@ impl Inbox {
 pub(crate) struct InboxDepth {
     requests: AtomicUsize,
     peer_bytes: AtomicUsize,
+    /// The number of times that the core has looked at its inbox. It stands still if the core hangs.
+    turns: AtomicUsize,
 }
 
 /// A handle for sending work to this node's core threads, each of which runs a share of the node's
@@ -142,6 +144,13 @@ pub(crate) struct Cores {
 }
 
 impl Cores {
+    /// Returns a counter for each core that grows for as long as the core runs.
+    pub(crate) fn turns(&self) -> impl Iterator<Item = usize> {
+        self.inboxes
+            .iter()
+            .map(|inbox| inbox.depth.turns.load(Ordering::Relaxed))
+    }
+
     /// Returns the number of cores.
     pub(crate) fn count(&self) -> usize {
         self.inboxes.len()

@@ -48,6 +48,8 @@ pub(crate) enum RequestKind {
     Invalidation,
     /// A read of a shard's changes from another node, for the watches on this node.
     Watch,
+    /// A request with which the node checks that a shard serves.
+    Probe,
     /// Any `admin.v1` request.
     Admin,
 }

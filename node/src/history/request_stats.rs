@@ -98,6 +98,7 @@ impl Attempt<'_> {
             | RequestKind::Digest
             | RequestKind::Invalidation
             | RequestKind::Watch
+            | RequestKind::Probe
             | RequestKind::Admin => None,
         }
     }

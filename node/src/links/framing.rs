@@ -126,6 +126,7 @@ mod tests {
             fitness: 1,
             bulk_delay_ms: 0,
             capped_zones: Vec::new(),
+            disk_sync_us: None,
             clocks: Some(Clocks {
                 since_ms: u64::MAX,
                 agreed_ms: u64::MAX,

@@ -236,6 +236,12 @@ impl PeerService {
             self.shared.clock.receive_report(from, report);
             self.shared.reachability.record_message(from);
         }
+        if let Some(sync_us) = batch.disk_sync_us {
+            let is_in_own_zone = address.zone == self.shared.zone;
+            self.shared
+                .disk_latency
+                .record_peer(from, sync_us, is_in_own_zone);
+        }
         let condition = peer::condition_from_wire(batch.fitness);
         if last_condition.replace(condition) != Some(condition) {
             self.cores.report_condition(from, condition);

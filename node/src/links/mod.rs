@@ -43,6 +43,7 @@ mod send_queue;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
+use az::SaturatingAs;
 use meridian_causal::ZoneId;
 use meridian_core::api::link_delays::LinkDelays;
 use meridian_core::api::peer_message::PeerMessage;
@@ -83,7 +84,6 @@ pub(crate) struct Links {
     /// Peer addresses from the cluster file, the configuration file that lists the cluster's nodes.
     file_addrs: BTreeMap<NodeId, String>,
     outgoing: RwLock<BTreeMap<NodeId, Arc<OutgoingLink>>>,
-    status_cache: peer_status::PeerStatusCache,
     /// Cached channels for peer RPCs, each with the address that it is connected to.
     rpc_channels: Mutex<BTreeMap<NodeId, (String, Channel)>>,
     runtime: tokio::runtime::Handle,
@@ -104,7 +104,6 @@ impl Links {
                 .map(|node| (node.id, node.peer_addr.clone()))
                 .collect(),
             outgoing: RwLock::default(),
-            status_cache: peer_status::PeerStatusCache::default(),
             rpc_channels: Mutex::default(),
             runtime: tokio::runtime::Handle::current(),
         });
@@ -302,7 +301,7 @@ impl Links {
         }
     }
 
-    /// Returns the current delays of bulk traffic, by which the cores extend their timeouts.
+    /// Returns the round trips and the delays of bulk traffic, by which the cores extend their timeouts.
     pub(crate) fn delays(&self) -> LinkDelays {
         let outgoing = self.outgoing.read().unwrap_or_else(PoisonError::into_inner);
         let (mut delays, now_ns) = (LinkDelays::default(), self.shared.clock.mono_ns());
@@ -316,6 +315,9 @@ impl Links {
                 data.bulk.queue_delay_ms(now_ns),
                 data.inbound_delay_ms(now_ns),
             );
+        }
+        for (zone, round_trip) in self.shared.round_trips.last_known() {
+            delays.set_round_trip(zone, round_trip.as_millis().saturating_as());
         }
         delays
     }

@@ -11,6 +11,7 @@ use futures::FutureExt as _;
 use meridian_causal::ZoneId;
 use meridian_core::api::peer_message::PeerMessage;
 use meridian_core::api::traffic_class::TrafficClass;
+use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_core::ids::NodeId;
 use meridian_proto::peer::v1::frame::Frame as Body;
 use meridian_proto::peer::v1::peer_client::PeerClient;
@@ -337,13 +338,19 @@ impl OutgoingLink {
         }
     }
 
-    /// Builds a batch without messages that carries this node's clock readings.
+    /// Builds a batch without messages that carries this node's clock readings and fsync time.
     fn clock_batch(&self) -> Batch {
         let PeerClockReport {
             cluster: clocks,
             stamp_ms,
         } = self.shared.clock.report();
+        let shares_disk_speed = self.shared.catalog().level >= FeatureLevel::DISK_SPEED;
         Batch {
+            disk_sync_us: self
+                .shared
+                .disk_latency
+                .sync_us()
+                .filter(|_| shares_disk_speed),
             wall_ms: clocks.wall_ms,
             stamp_ms,
             clocks: Some(clocks::to_wire(clocks)),

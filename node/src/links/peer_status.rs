@@ -1,17 +1,14 @@
-//! Fetches the status of other nodes and measures the round-trip times between zones, for the web
-//! console.
+//! Fetches the status of other nodes, and measures the round trip to them.
 
-use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use az::SaturatingAs;
-use futures::future::{BoxFuture, join_all};
-use meridian_causal::ZoneId;
+use futures::future::BoxFuture;
 use meridian_core::ids::NodeId;
 use meridian_proto::peer::v1::{LookRequest, LookResponse, RoundTrip};
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
 use super::Links;
 use super::peer_rpc::PeerRpcClient;
@@ -35,71 +32,20 @@ pub(crate) struct PeerStatusSample {
     pub(crate) round_trip: Duration,
 }
 
-/// Age after which the round-trip times are measured again.
-const ROUND_TRIP_MAX_AGE: Duration = Duration::from_secs(3);
-
-/// How long a round-trip measurement waits for another zone. A zone that takes longer is considered
-/// unreachable.
-const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
-
-/// The round-trip times to other zones, cached between status requests.
-#[derive(Debug, Default)]
-pub(super) struct PeerStatusCache {
-    round_trips: Mutex<RoundTripTimes>,
-}
-
-/// The round-trip time to one node in each other zone.
-#[derive(Debug, Default)]
-struct RoundTripTimes {
-    last_started: Option<Instant>,
-    by_zone: BTreeMap<ZoneId, Duration>,
-}
-
-impl PeerStatusCache {
-    fn lock_round_trips(&self) -> MutexGuard<'_, RoundTripTimes> {
-        self.round_trips
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
 impl Links {
-    /// Returns the most recent round-trip times to the other zones.
-    ///
-    /// If they are stale, a new measurement is started in the background for the next caller.
-    /// Nothing is measured while there are no callers.
-    pub(super) fn round_trips(self: &Arc<Self>) -> Vec<RoundTrip> {
-        let mut times = self.status_cache.lock_round_trips();
-        let is_due = times
-            .last_started
-            .is_none_or(|started| started.elapsed() > ROUND_TRIP_MAX_AGE);
-        if is_due {
-            times.last_started = Some(Instant::now());
-            let links = Arc::clone(self);
-            self.runtime
-                .spawn(async move { links.measure_round_trips().await });
-        }
-        let entries = times.by_zone.iter().map(|(zone, time)| RoundTrip {
+    /// Returns the round-trip times to the other zones that currently respond.
+    pub(super) fn round_trips(&self) -> Vec<RoundTrip> {
+        let current = self.shared.round_trips.current().into_iter();
+        let entries = current.map(|(zone, time)| RoundTrip {
             zone: u32::from(zone.0),
             us: time.as_micros().saturating_as::<u64>(),
         });
         entries.collect()
     }
 
-    async fn measure_round_trips(&self) {
-        let catalog = self.shared.catalog();
-        let mut node_by_zone = BTreeMap::new();
-        for (node, record) in &catalog.nodes {
-            if record.zone != self.shared.zone && !record.is_pending_join() {
-                node_by_zone.entry(record.zone).or_insert(*node);
-            }
-        }
-        let probes = node_by_zone.into_iter().map(|(zone, node)| async move {
-            let sample = timeout(PROBE_TIMEOUT, self.probe(node, false)).await;
-            Some((zone, sample.ok()??.round_trip))
-        });
-        let measured = join_all(probes).await.into_iter().flatten().collect();
-        self.status_cache.lock_round_trips().by_zone = measured;
+    /// Measures one round trip to `node`. The caller must apply its own deadline.
+    pub(crate) async fn measure_round_trip(&self, node: NodeId) -> Option<Duration> {
+        Some(self.probe(node, false).await?.round_trip)
     }
 
     /// Fetches the status of `node`. Returns `None` if the node is unreachable or runs a release

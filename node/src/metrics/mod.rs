@@ -130,6 +130,7 @@ pub(crate) struct Metrics {
     unreplaceable_replicas: Gauge,
     unwritable_shards: Gauge,
     disk_state: Gauge,
+    disk_slow: Gauge,
     disk_free_bytes: Gauge,
     disk_size_bytes: Gauge,
     groups: Gauge,
@@ -188,6 +189,7 @@ impl Metrics {
             unreplaceable_replicas: Gauge::default(),
             unwritable_shards: Gauge::default(),
             disk_state: Gauge::default(),
+            disk_slow: Gauge::default(),
             disk_free_bytes: Gauge::default(),
             disk_size_bytes: Gauge::default(),
             groups: Gauge::default(),
@@ -324,6 +326,8 @@ impl Metrics {
             "Disk state: 0 if there is enough free space, 1 if puts are rejected for lack of space, 2 if all writes are rejected",
             self.disk_state.clone(),
         );
+        let slow = "Disk speed: 0 if normal, 1 if much slower than the disks of the node's peers, 2 if an fsync does not return";
+        all.register("disk_slow", slow, self.disk_slow.clone());
         let free = "Free space on the file system that holds the store";
         all.register_with_unit("disk_free", free, Unit::Bytes, self.disk_free_bytes.clone());
         let size = "Total size of the file system that holds the store";
@@ -544,7 +548,7 @@ const fn kind_name(kind: RequestKind) -> &'static str {
         RequestKind::Digest => "digest",
         RequestKind::Invalidation => "touched",
         RequestKind::Watch => "watch",
-        RequestKind::Admin => "admin",
+        RequestKind::Probe | RequestKind::Admin => "admin",
     }
 }
 

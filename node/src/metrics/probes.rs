@@ -10,6 +10,7 @@ use axum::extract::State;
 use axum::http::{StatusCode, Uri};
 
 use super::scrape::Scraper;
+use crate::health::NodeFault;
 use crate::node_state::NodeState;
 
 type ProbeResponse = (StatusCode, String);
@@ -54,16 +55,8 @@ fn check_readiness(node: &NodeState, query: Option<&str>) -> ProbeResponse {
     }
 }
 
+/// A node that is catching up serves through its peers, but a rollout must wait for it.
 fn node_problem(node: &NodeState) -> Option<&'static str> {
-    if node.is_draining() || node.store_failure().is_some() {
-        Some("the node is stopping")
-    } else if !node.is_member() {
-        Some("the node has not been admitted to a cluster yet")
-    } else if node.invalid_store_reason().is_some() {
-        Some("the cluster does not accept the node's data directory, or has not checked it yet")
-    } else if !node.is_caught_up() {
-        Some("the node's replicas are catching up")
-    } else {
-        None
-    }
+    let catching_up = || (!node.is_caught_up()).then_some("the node's replicas are catching up");
+    node.fault().map(NodeFault::describe).or_else(catching_up)
 }

@@ -17,6 +17,7 @@ use prometheus_client::encoding::text::encode;
 use super::{ClockLabels, CoreLabel, KeyspaceLabel, PeerLabels, ReplicationLabels};
 use crate::access::AccessLayer;
 use crate::core_client::CoreClient;
+use crate::health::Rejected;
 use crate::mirror_ages;
 use crate::service::admin_api::peer_status;
 
@@ -143,7 +144,8 @@ impl Scraper {
         let unwritable = health
             .rejections
             .iter()
-            .map(|rejection| rejection.shards.len());
+            .filter(|shards| shards.rejection.requests != Rejected::DefaultReads)
+            .map(|shards| shards.shards.len());
         metrics
             .unwritable_shards
             .set(usize_to_i64(unwritable.sum()));
@@ -153,10 +155,17 @@ impl Scraper {
                 NodeCondition::Healthy
                 | NodeCondition::DiskTight
                 | NodeCondition::Stopping
+                | NodeCondition::Slow
                 | NodeCondition::Damaged => 0,
                 NodeCondition::DiskLow => 1,
                 NodeCondition::DiskFull => 2,
             });
+        let latency = &self.calls.shared.disk_latency;
+        metrics.disk_slow.set(if latency.is_stalled() {
+            2
+        } else {
+            latency.is_slow().into()
+        });
         let damaged = self.calls.shared.damaged_records();
         metrics.damaged_records.set(usize_to_i64(damaged));
         match self.engine.size_bytes() {

@@ -41,12 +41,14 @@ use tokio::task::JoinSet;
 
 use crate::access::{PasswordService, UserDirectory};
 use crate::connections::{LimitedListener, wait_for_shutdown};
+use crate::limits::{REDIS_ANSWER_DEFAULT, REDIS_ANSWER_ROUND_TRIPS};
 use crate::links::log_limiter::LogLimiter;
 use crate::service::KvService;
 use crate::task::AbortOnDrop;
 use backend::scan_cursors::ScanCursors;
 use introspection::key_count_cache::KeyCountCache;
 use introspection::unique_timestamps::UniqueTimestamps;
+use meridian_core::catalog::Mode;
 use scripts::ScriptEngine;
 use transactions::key_latches::KeyLatches;
 use transactions::script_batching::ScriptBatcher;
@@ -75,8 +77,8 @@ pub(crate) struct RedisFrontend {
     /// The cached key counts, indexed by database number.
     key_counts: Vec<Arc<KeyCountCache>>,
     started: Instant,
-    /// The maximum time that a command may take, including retries.
-    command_timeout: Duration,
+    /// The maximum time that a command may take, including retries, if that is configured.
+    fixed_timeout: Option<Duration>,
     http_log_limit: LogLimiter,
 }
 
@@ -86,7 +88,7 @@ impl RedisFrontend {
         users: UserDirectory,
         passwords: Arc<PasswordService>,
         databases: Vec<String>,
-        command_timeout: Duration,
+        fixed_timeout: Option<Duration>,
         entropy: u64,
     ) -> Arc<Self> {
         let memory = service.calls.shared.memory;
@@ -109,9 +111,28 @@ impl RedisFrontend {
             script_batcher: Arc::default(),
             next_client_id: AtomicU64::new(1),
             open_connections: AtomicUsize::new(0),
-            command_timeout,
+            fixed_timeout,
             http_log_limit: LogLimiter::default(),
         })
+    }
+
+    /// Returns the maximum time that a command may take, including retries.
+    fn command_timeout(&self) -> Duration {
+        self.fixed_timeout.unwrap_or(REDIS_ANSWER_DEFAULT)
+    }
+
+    /// Like [`Self::command_timeout`], but longer if the commands on `keyspace` wait for distant zones.
+    fn keyspace_timeout(&self, keyspace: &str) -> Duration {
+        let shared = &self.service.calls.shared;
+        let for_distance = shared.round_trips.longest() * REDIS_ANSWER_ROUND_TRIPS;
+        if self.fixed_timeout.is_some() || for_distance <= REDIS_ANSWER_DEFAULT {
+            return self.command_timeout();
+        }
+
+        match shared.catalog().keyspace_named(keyspace) {
+            Some(found) if found.policy.mode == Mode::Sync => for_distance,
+            Some(_) | None => REDIS_ANSWER_DEFAULT,
+        }
     }
 
     /// Accepts connections until `shutdown` is signalled, then waits for the open connections to

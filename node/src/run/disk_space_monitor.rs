@@ -127,7 +127,10 @@ fn log_condition(condition: NodeCondition, space: DiskSpace) {
             free_bytes,
             "the disk is full; this node accepts no writes or replicated data until space is freed"
         ),
-        NodeCondition::Healthy | NodeCondition::Stopping | NodeCondition::Damaged => {
+        NodeCondition::Healthy
+        | NodeCondition::Stopping
+        | NodeCondition::Slow
+        | NodeCondition::Damaged => {
             tracing::info!(free_bytes, "enough disk space is free again");
         }
     }

@@ -16,10 +16,14 @@ mod clock_monitor;
 mod corruption_monitor;
 mod damage_recovery;
 mod disk_space_monitor;
+mod disk_watchdog;
+mod grpc_health;
 mod grpc_reflection;
+mod health_monitor;
 mod history_sampler;
 mod readiness;
 mod removal_monitor;
+mod round_trip_monitor;
 mod servers;
 mod shutdown;
 mod stored_catalog;
@@ -243,8 +247,14 @@ async fn serve_store(
     let shutdown_signals = ShutdownSignals::register(&node.calls.shared)?;
     let servers = servers::start(config, &node, listeners).await?;
     let _clocks = clock_monitor::spawn(&node.calls.shared);
+    let _round_trips = round_trip_monitor::spawn(&node.calls);
     let _disk =
         disk_space_monitor::spawn(&dir.store_dir(), &config.store, &node.calls, &node.engine);
+    let _watchdog = disk_watchdog::spawn(dir.store_dir(), config.disk_stall_timeout, &node.calls)
+        .map_err(|error| RunError::System {
+        action: "start the disk watchdog",
+        detail: error.to_string(),
+    })?;
     let _damage = corruption_monitor::spawn(&node.calls, &node.engine);
     let _removed = removal_monitor::spawn(&node.calls);
     let history = history_sampler::spawn(&node.calls, &node.engine);

@@ -14,7 +14,6 @@ use meridian_proto::kv::v1::readers_server::ReadersServer;
 use meridian_proto::peer::v1::peer_server::PeerServer;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
-use tonic::server::NamedService as _;
 use tonic::service::Routes;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Server;
@@ -22,6 +21,7 @@ use tonic_health::ServingStatus;
 use tonic_health::server::HealthReporter;
 use tower::layer::util::{Identity, Stack};
 
+use super::grpc_health::{LIVE, READY_SERVICES, set_health};
 use super::{BoundListeners, RunError, RunningNode, grpc_reflection};
 use crate::access::{AccessLayer, DenialRecorder, UserDirectory};
 use crate::config::NodeConfig;
@@ -33,28 +33,6 @@ use crate::metrics::{self, Scraper};
 use crate::redis::RedisFrontend;
 use crate::service::diagnostics::DiagnosticsService;
 use crate::service::{AdminService, KvService, ReadersService, StorageHandle};
-
-/// The service name that grpc.health.v1 uses for the entire node.
-const NODE: &str = "";
-
-/// The health service name that reports whether linearizable reads are served, regardless of
-/// writes.
-pub(super) const READS: &str = "reads";
-
-/// The health service name that reports whether the process is alive. A lost quorum or a full disk
-/// does not affect it, because neither is a reason to restart the process.
-pub(super) const LIVE: &str = "live";
-
-/// The health service names that report `SERVING` only while no client requests are rejected.
-pub(super) const CLIENT_SERVICES: [&str; 2] = [NODE, <KvServer<KvService>>::NAME];
-
-/// The health service names that switch to `SERVING` when the node becomes ready.
-pub(super) const READY_SERVICES: [&str; 4] = [
-    NODE,
-    <KvServer<KvService>>::NAME,
-    <AdminServer<AdminService>>::NAME,
-    READS,
-];
 
 const KEEPALIVE: Duration = Duration::from_secs(10);
 
@@ -81,13 +59,6 @@ impl ServerHandles {
         for server in &self.others {
             server.abort();
         }
-    }
-}
-
-/// Sets the health status of each of `services`.
-pub(super) async fn set_health(health: &HealthReporter, services: &[&str], status: ServingStatus) {
-    for service in services {
-        health.set_service_status(service, status).await;
     }
 }
 

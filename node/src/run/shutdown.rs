@@ -8,7 +8,8 @@ use tokio::time::{Instant, sleep, timeout};
 use tonic_health::ServingStatus;
 
 use super::damage_recovery::AfterStop;
-use super::servers::{LIVE, READY_SERVICES, ServerHandles, set_health};
+use super::grpc_health::{LIVE, READY_SERVICES, set_health};
+use super::servers::ServerHandles;
 use super::{RunError, RunningNode};
 use crate::config::NodeConfig;
 use crate::node_state::NodeState;

@@ -118,3 +118,57 @@ async fn node_with_a_new_disk_is_ready_only_once_it_has_the_data() {
         "{before_ready}"
     );
 }
+
+#[tokio::test]
+async fn node_that_reaches_no_other_node_of_its_zone_is_not_ready() {
+    let mut cluster = Cluster::start(&[3], &[]);
+    cluster.kill(1);
+    expect(&cluster, 0, "/readyz", 200, "ok").await;
+
+    cluster.kill(2);
+    expect(
+        &cluster,
+        0,
+        "/readyz",
+        503,
+        "reaches no other node of its zone",
+    )
+    .await;
+    expect(&cluster, 0, "/livez", 200, "ok").await;
+
+    cluster.spawn(1);
+    expect(&cluster, 0, "/readyz", 200, "ok").await;
+}
+
+#[tokio::test]
+async fn keyspace_whose_default_reads_need_a_lost_zone_is_not_ready() {
+    let mut cluster = Cluster::start(&[1, 1], &[]);
+    let policy = admin::Policy {
+        read_level: "zones".into(),
+        read_zones: 2,
+        ..admin::Policy::default()
+    };
+    let create = admin::KeyspaceCreateRequest {
+        name: "carts".into(),
+        policy: Some(policy),
+        ..Default::default()
+    };
+    cluster
+        .admin(0)
+        .await
+        .keyspace_create(create)
+        .await
+        .unwrap();
+    expect(&cluster, 0, "/readyz?keyspace=carts", 200, "ok").await;
+
+    cluster.kill(1);
+    expect(
+        &cluster,
+        0,
+        "/readyz?keyspace=carts",
+        503,
+        "unavailable shards",
+    )
+    .await;
+    expect(&cluster, 0, "/readyz?keyspace=default", 200, "ok").await;
+}

@@ -1,10 +1,12 @@
-//! The disk-full fault, and the propagation of a node's condition (healthy, short of disk space, or
+//! The disk-full fault, and the propagation of a node's condition (healthy, short of disk space, slow or
 //! damaged) within the node and to its peers.
 
 use meridian_core::Input;
 use meridian_core::api::node_condition::NodeCondition;
+use meridian_core::catalog::feature_level::FeatureLevel;
 
 use super::World;
+use crate::sim::rng::SEC;
 use crate::sim::violation::CheckerResult;
 
 impl World {
@@ -24,6 +26,44 @@ impl World {
         self.notify_condition(node, node, self.advertised_condition(node))
     }
 
+    /// Lets `node` compare its disk with those of its peers once per second, as a server does.
+    pub(super) fn probe_disk(&mut self, node: usize) -> CheckerResult {
+        let (now, topology) = (self.queue.now(), self.scenario.topology);
+        if self
+            .nodes
+            .get(node)
+            .is_none_or(|machine| now < machine.disk_probe_due)
+        {
+            return Ok(());
+        }
+
+        let is_shared = self
+            .catalog_of(node)
+            .is_some_and(|catalog| catalog.level >= FeatureLevel::DISK_SPEED);
+        let is_peer = |other: &usize| {
+            is_shared
+                && *other != node
+                && (topology.nodes_per_zone == 1
+                    || topology.zone_of(*other) == topology.zone_of(node))
+        };
+        let peers = (0..self.nodes.len()).filter(is_peer);
+        let peers_us = peers
+            .filter_map(|other| self.nodes.get(other)?.disk_speed.sync_us())
+            .collect();
+
+        let before = self.advertised_condition(node);
+        if let Some(machine) = self.nodes.get_mut(node) {
+            machine.disk_probe_due = now + SEC;
+            machine
+                .disk_speed
+                .record(machine.mean_sync_ns() / 1_000, peers_us);
+        }
+        match self.advertised_condition(node) {
+            condition if condition == before => Ok(()),
+            condition => self.notify_condition(node, node, condition),
+        }
+    }
+
     /// Notifies the cores of a newly started node if its disk is short of space or damaged. They
     /// initially assume that it is healthy.
     pub(super) fn report_initial_condition(&mut self, node: usize) -> CheckerResult {
@@ -33,6 +73,7 @@ impl World {
             | NodeCondition::DiskLow
             | NodeCondition::DiskFull
             | NodeCondition::Stopping
+            | NodeCondition::Slow
             | NodeCondition::Damaged) => self.notify_condition(node, node, condition),
         }
     }
@@ -79,6 +120,13 @@ impl World {
         let disk = self.disk_condition(node);
         if disk == NodeCondition::Healthy && self.corruption.is_reported_by(node) {
             NodeCondition::Damaged
+        } else if disk == NodeCondition::Healthy
+            && self
+                .nodes
+                .get(node)
+                .is_some_and(|machine| machine.disk_speed.is_slow())
+        {
+            NodeCondition::Slow
         } else {
             disk
         }

@@ -206,6 +206,7 @@ impl World {
         self.queue.after(tick, Event::Tick { node, boot });
         self.prune_informed_peers(node);
         self.tick_corruption(node)?;
+        self.probe_disk(node)?;
         if let Some(machine) = self.nodes.get_mut(node) {
             let mut delays = self.wan.bandwidth.delays(self.queue.now(), node);
             for (zone, ms) in self.network.round_trips_ms(node) {

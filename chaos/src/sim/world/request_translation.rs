@@ -208,6 +208,7 @@ fn set_keyspace_id(request: &mut Request, id: KeyspaceId) {
             BackupRequest::Started { keyspace, .. } | BackupRequest::Completed { keyspace, .. },
         )
         | ShardRequest::Lag { keyspace, .. }
+        | ShardRequest::WriteCheck { keyspace, .. }
         | ShardRequest::LeaseRenew { keyspace, .. }
         | ShardRequest::LeaseEnd { keyspace, .. }
         | ShardRequest::Mirrors { keyspace, .. } => *keyspace = id,

@@ -29,8 +29,9 @@ use crate::{human_format, json};
 use network_partitions::NodeConnectivity;
 use node_problems::{
     breaches_json, clock_skew_json, clock_skew_lines, degraded_json, disk_loss_json,
-    keyspace_warnings, lock_waits_json, rejection_lines, rejections_json, saturated_link_lines,
-    saturated_links_json, stale_mirror_lines, stale_mirrors_json, unconnected_peers,
+    distant_zone_lines, distant_zones_json, keyspace_warnings, lock_waits_json, rejection_lines,
+    rejections_json, saturated_link_lines, saturated_links_json, slow_disk_lines,
+    stale_mirror_lines, stale_mirrors_json, unconnected_peers,
 };
 use replica_health::ReplicaHealth;
 
@@ -140,11 +141,14 @@ fn node_json((node, response): &NodeStatusResult, replicas: &ReplicaHealth) -> V
             "unheard": network_partitions::unreachable_json(status),
             "waiting": network_partitions::backlog_json(status),
             "differences": status.differences,
-            "refused": rejections_json(status),
+            "refused": rejections_json(&status.refused),
+            "refused_default_reads": rejections_json(&status.refused_default_reads),
             "disk": status.disk,
+            "slow_disk_sync_us": status.slow_disk_sync_us,
             "copying_paused": super::copy_pauses::is_paused(status),
             "stale_mirrors": stale_mirrors_json(status),
             "saturated_links": saturated_links_json(status),
+            "distant_zones": distant_zones_json(status),
             "damaged_records": status.damaged_records,
             "clocks_apart": clock_skew_json(status),
             "only_here": loopback_warnings::to_json(status),
@@ -227,6 +231,8 @@ pub(super) fn status_text(topology: &wire::TopologyResponse, nodes: &[NodeStatus
             text.extend(rejection_lines(&node.node, status));
             text.extend(stale_mirror_lines(&node.node, status));
             text.extend(saturated_link_lines(&node.node, status));
+            text.extend(distant_zone_lines(&node.node, status));
+            text.extend(slow_disk_lines(&node.node, status));
             text.extend(loopback_warnings::warnings(&node.node, status));
         }
         text.extend(
@@ -376,6 +382,7 @@ pub(crate) async fn health(app: &mut App<'_>) -> CommandResult {
                 "only_here": status.map(loopback_warnings::to_json),
                 "stale_mirrors": status.map(stale_mirrors_json),
                 "saturated_links": status.map(saturated_links_json),
+                "distant_zones": status.map(distant_zones_json),
             }))?;
         } else {
             let (zone, name, addr) = (&node.zone, &node.node, &node.addr);
@@ -435,6 +442,8 @@ fn health_warnings(node: &str, status: &wire::StatusResponse) -> Vec<String> {
         loopback_warnings::warnings(node, status),
         stale_mirror_lines(node, status),
         saturated_link_lines(node, status),
+        distant_zone_lines(node, status),
+        slow_disk_lines(node, status),
     ]
     .concat()
 }
@@ -464,9 +473,9 @@ fn classify_health(
     let Some((health, status)) = response else {
         return ("unreachable", "");
     };
-    let is_rejecting = status
-        .as_ref()
-        .is_some_and(|status| !status.refused.is_empty());
+    let is_rejecting = status.as_ref().is_some_and(|status| {
+        !status.refused.is_empty() || !status.refused_default_reads.is_empty()
+    });
     if *health == Health::Serving && !is_rejecting {
         let is_damaged = status
             .as_ref()

@@ -79,6 +79,32 @@ pub(super) fn saturated_link_lines(node: &str, status: &wire::StatusResponse) ->
     lines.collect()
 }
 
+pub(super) fn distant_zones_json(status: &wire::StatusResponse) -> Vec<Value> {
+    let zones = status.distant_zones.iter();
+    zones
+        .map(|to| json!({"zone": to.zone, "round_trip_ms": to.round_trip_ms}))
+        .collect()
+}
+
+/// Returns a line for each zone to which the round trip from the node is too long.
+pub(super) fn distant_zone_lines(node: &str, status: &wire::StatusResponse) -> Vec<String> {
+    let lines = status.distant_zones.iter().map(|to| {
+        let (zone, ms, limit_ms) = (&to.zone, to.round_trip_ms, to.limit_ms);
+        format!("\n{node}: the round trip to zone {zone} is {ms} ms, above the supported {limit_ms} ms, so requests may time out")
+    });
+    lines.collect()
+}
+
+/// Returns a line if the node's disk is much slower than those of its peers.
+pub(super) fn slow_disk_lines(node: &str, status: &wire::StatusResponse) -> Vec<String> {
+    let ms = status.slow_disk_sync_us.map(|us| us / 1_000);
+    Vec::from_iter(ms.map(|ms| {
+        format!(
+            "\n{node}: the disk is slow: an fsync takes {ms} ms. Other nodes lead where they can"
+        )
+    }))
+}
+
 /// Returns a line for each mirror from which the node serves stale data.
 pub(super) fn stale_mirror_lines(node: &str, status: &wire::StatusResponse) -> Vec<String> {
     let lines = status.stale_mirrors.iter().map(|mirror| {
@@ -89,8 +115,8 @@ pub(super) fn stale_mirror_lines(node: &str, status: &wire::StatusResponse) -> V
 }
 
 /// Returns, as JSON, the shards that reject client requests, grouped by keyspace and reason.
-pub(super) fn rejections_json(status: &wire::StatusResponse) -> Vec<Value> {
-    let rejections = status.refused.iter().map(|rejection| {
+pub(super) fn rejections_json(rejections: &[wire::Refusal]) -> Vec<Value> {
+    let rejections = rejections.iter().map(|rejection| {
         json!({
             "keyspace": rejection.keyspace,
             "shards": rejection.shards,
@@ -116,12 +142,21 @@ pub(super) fn rejection_lines(node: &str, status: &wire::StatusResponse) -> Vec<
         _ => {}
     }
     lines.extend(copy_pauses::describe(status).map(|line| format!("\n{node}: {line}")));
-    for rejection in &status.refused {
-        let operations = if rejection.reads {
-            "reads and writes"
-        } else {
-            "writes"
-        };
+
+    let refused = status.refused.iter().map(|rejection| {
+        (
+            rejection,
+            if rejection.reads {
+                "reads and writes"
+            } else {
+                "writes"
+            },
+        )
+    });
+    let default_reads = status.refused_default_reads.iter();
+    for (rejection, operations) in
+        refused.chain(default_reads.map(|rejection| (rejection, "reads at its default level")))
+    {
         let (keyspace, shards) = (&rejection.keyspace, format_ranges(&rejection.shards));
         let reason = describe_reason(&rejection.reason);
         lines.push(format!(

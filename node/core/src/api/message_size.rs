@@ -109,6 +109,7 @@ fn shard_request_size(request: &ShardRequest) -> usize {
         }
         ShardRequest::Backup(_)
         | ShardRequest::Lag { .. }
+        | ShardRequest::WriteCheck { .. }
         | ShardRequest::LeaseAcquire(_)
         | ShardRequest::LeaseRenew { .. }
         | ShardRequest::LeaseEnd { .. }
@@ -182,6 +183,7 @@ fn response_size(response: &Response) -> usize {
         | Response::Lag(_)
         | Response::ViewOpened(_)
         | Response::ViewClosed
+        | Response::Writable
         | Response::LeaseHeld(_)
         | Response::LeaseEnded
         | Response::MirrorGeneration(_)

@@ -8,6 +8,7 @@ pub mod backup;
 pub mod cache_invalidation;
 pub mod catch_up;
 pub mod core_routing;
+pub mod disk_speed;
 pub mod fast_path;
 pub mod field_selection;
 pub mod inputs_outputs;

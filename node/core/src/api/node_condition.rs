@@ -8,7 +8,7 @@ use meridian_causal::Content;
 use crate::api::transaction::TransactionAction;
 use crate::ids::NodeId;
 
-/// The condition of a node: healthy, short of disk space, stopping or damaged.
+/// The condition of a node: healthy, short of disk space, slow, stopping or damaged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum NodeCondition {
     /// The node has no known problem.
@@ -28,6 +28,9 @@ pub enum NodeCondition {
     /// The disk is close to `DiskLow`. The node accepts all requests and may lead, but planned
     /// operations copy no data to it.
     DiskTight,
+    /// The disk is much slower than those of the node's peers, or the node reaches them only through other
+    /// zones. It accepts all requests, but other nodes should lead.
+    Slow,
 }
 
 impl NodeCondition {

@@ -32,10 +32,6 @@ pub struct ReplicaHealth {
     /// more disk (see `consensus::two_voter_recovery`). These groups serve requests, and their
     /// nodes may be restarted.
     pub fragile: usize,
-    /// The nodes that a peer of this node can reach. Their replicas are available even if this
-    /// node's own link to them is down. Never sent to another node.
-    #[serde(skip)]
-    pub reached_by_peers: BTreeSet<NodeId>,
 }
 
 impl ReplicaHealth {
@@ -47,7 +43,6 @@ impl ReplicaHealth {
         self.led = self.led.saturating_add(other.led);
         self.complete = self.complete.saturating_add(other.complete);
         self.fragile = self.fragile.saturating_add(other.fragile);
-        self.reached_by_peers.extend(other.reached_by_peers);
         for ((keyspace, node), count) in other.missing {
             self.add_missing(keyspace, node, count);
         }

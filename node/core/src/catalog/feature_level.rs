@@ -162,6 +162,13 @@ impl FeatureLevel {
     /// level as `CATALOG_SECTIONS`.
     pub const TRIMMED_WRITES: Self = Self::CATALOG_SECTIONS;
 
+    /// Heartbeats carry the sender's fsync time, and a node can report a slow disk. Same level as
+    /// `CATALOG_SECTIONS`.
+    pub const DISK_SPEED: Self = Self::CATALOG_SECTIONS;
+
+    /// A node can ask a shard's leader whether it accepts writes. Same level as `CATALOG_SECTIONS`.
+    pub const WRITE_CHECKS: Self = Self::CATALOG_SECTIONS;
+
     /// The newest level that this release supports.
     pub const NEWEST: Self = Self::CATALOG_SECTIONS;
 

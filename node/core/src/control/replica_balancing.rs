@@ -48,7 +48,7 @@ pub(super) const fn replica_count(nodes: usize, current: usize) -> usize {
 /// The nodes that are absent or about to be, as far as the control group's leader knows.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct AbsentNodes {
-    /// The nodes that have announced a restart or a shutdown, and have not started again since.
+    /// The nodes that are slow, or have announced a restart or a shutdown and have not started again.
     pub(crate) stopping: BTreeSet<NodeId>,
     /// The nodes that no message reaches.
     pub(crate) down: BTreeSet<NodeId>,

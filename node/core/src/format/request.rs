@@ -90,6 +90,10 @@ pub(crate) enum WireRequest<'a> {
     SetConflictPolicy(Box<ConflictPolicyRequest>),
     SetWan(Box<WireWanChange>),
     Recovery(Box<RecoveryRequest>),
+    WriteCheck {
+        keyspace: KeyspaceId,
+        shard: ShardId,
+    },
 }
 
 /// The requests of backups and restores, both to shards and to the control group.
@@ -138,6 +142,9 @@ fn encode_shard_request(request: &ShardRequest) -> WireRequest<'_> {
         ShardRequest::Read(read) => WireRequest::Read(Cow::Borrowed(read)),
         ShardRequest::Transact(transaction) => WireRequest::Transact(Cow::Borrowed(transaction)),
         &ShardRequest::Lag { keyspace, shard } => WireRequest::Lag { keyspace, shard },
+        &ShardRequest::WriteCheck { keyspace, shard } => {
+            WireRequest::WriteCheck { keyspace, shard }
+        }
         ShardRequest::LeaseAcquire(acquire) => WireRequest::LeaseAcquire(acquire.clone()),
         ShardRequest::LeaseRenew { keyspace, lease } => WireRequest::LeaseRenew {
             keyspace: *keyspace,
@@ -234,6 +241,9 @@ impl From<WireRequest<'_>> for Request {
             Wire::Read(read) => read.into_owned().into(),
             Wire::Transact(transaction) => transaction.into_owned().into(),
             Wire::Lag { keyspace, shard } => ShardRequest::Lag { keyspace, shard }.into(),
+            Wire::WriteCheck { keyspace, shard } => {
+                ShardRequest::WriteCheck { keyspace, shard }.into()
+            }
             Wire::LeaseAcquire(acquire) => ShardRequest::LeaseAcquire(acquire).into(),
             Wire::LeaseRenew { keyspace, lease } => {
                 ShardRequest::LeaseRenew { keyspace, lease }.into()

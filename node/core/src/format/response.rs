@@ -49,6 +49,7 @@ pub(crate) enum WireResponse<'a> {
     LeasesFreed(Cow<'a, [ZoneId]>),
     Surveyed(Cow<'a, CoreSurvey>),
     MembersWritten(WireReceipt<'a>, Cow<'a, [MemberResult]>),
+    Writable,
 }
 
 /// A [`Receipt`] without its number and its results, which have variants of their own.
@@ -117,6 +118,7 @@ impl<'a> From<&'a Response> for WireResponse<'a> {
             Response::Transacted(result) => Self::Transacted(Cow::Borrowed(result)),
             Response::ViewOpened(view) => Self::ViewOpened(Cow::Borrowed(view)),
             Response::ViewClosed => Self::ViewClosed,
+            Response::Writable => Self::Writable,
             Response::Internal(inner) => Self::Internal(Cow::Borrowed(inner)),
             Response::LeaseHeld(grant) => Self::LeaseHeld(Cow::Borrowed(grant)),
             Response::LeaseEnded => Self::LeaseEnded,
@@ -152,6 +154,7 @@ impl From<WireResponse<'_>> for Response {
             WireResponse::Transacted(result) => Self::Transacted(Box::new(result.into_owned())),
             WireResponse::ViewOpened(view) => Self::ViewOpened(view.into_owned()),
             WireResponse::ViewClosed => Self::ViewClosed,
+            WireResponse::Writable => Self::Writable,
             WireResponse::Internal(inner) => Self::Internal(Box::new(inner.into_owned())),
             WireResponse::LeaseHeld(grant) => Self::LeaseHeld(grant.into_owned()),
             WireResponse::LeaseEnded => Self::LeaseEnded,

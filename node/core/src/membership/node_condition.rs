@@ -7,7 +7,6 @@
 //!
 //! Disk usage is measured by the driver (the code that runs the core and does its I/O), not here.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use raft::eraftpb::MessageType;
@@ -30,6 +29,7 @@ impl Membership {
             NodeCondition::DiskLow
             | NodeCondition::DiskFull
             | NodeCondition::Stopping
+            | NodeCondition::Slow
             | NodeCondition::Damaged => ineligible.insert(node, condition),
         };
     }
@@ -69,15 +69,6 @@ impl Membership {
                 groups.active.insert(*id);
             }
         }
-    }
-
-    /// Returns the nodes that are in contact with a peer that this node is in contact with. Only
-    /// core 0 tracks this.
-    pub(crate) fn reached_by_peers(&self, node: &NodeContext) -> BTreeSet<NodeId> {
-        let nodes = || node.catalog.nodes.keys().copied();
-        let is_reached =
-            |other: &NodeId| nodes().any(|peer| self.reachability.can_peer_reach(peer, *other));
-        nodes().filter(is_reached).collect()
     }
 
     /// Returns whether this node's disk is low on space or full.

@@ -138,10 +138,10 @@ impl Membership {
         requests.collect()
     }
 
-    fn stopping_nodes(&self) -> BTreeSet<NodeId> {
-        let conditions = self.ineligible.iter();
-        let stopping = conditions.filter(|(_, condition)| **condition == NodeCondition::Stopping);
-        stopping.map(|(stopping, _)| *stopping).collect()
+    fn nodes_in(&self, conditions: &[NodeCondition]) -> BTreeSet<NodeId> {
+        let nodes = self.ineligible.iter();
+        let found = nodes.filter(|(_, condition)| conditions.contains(condition));
+        found.map(|(node, _)| *node).collect()
     }
 
     /// Passes the result of a reachability check to the failure detector.
@@ -150,7 +150,7 @@ impl Membership {
         let silent = silent.filter(|other| !self.is_reached_indirectly(node, *other));
         let nodes = NodeAvailability {
             silent: silent.collect(),
-            stopping: self.stopping_nodes(),
+            stopping: self.nodes_in(&[NodeCondition::Stopping]),
         };
         let bug = node.config.injected_bugs.dead_during_partition;
         self.failure_detector
@@ -204,7 +204,8 @@ impl Membership {
         let dead = relayed
             .filter(|other| catalog.is_dead(*other) && self.failure_detector.is_silent(*other));
         let absent = AbsentNodes {
-            stopping: self.stopping_nodes(),
+            // Writes that need all zones fail on a slow node too.
+            stopping: self.nodes_in(&[NodeCondition::Stopping, NodeCondition::Slow]),
             unhealthy: self.ineligible.keys().copied().collect(),
             short_of_space: node.nodes_short_of_space(),
             down: node.routes.down.iter().copied().chain(dead).collect(),

@@ -15,7 +15,6 @@ impl Core {
         let node = &self.node;
         let mut health = ReplicaHealth {
             revision: node.catalog.revision,
-            reached_by_peers: self.members.reached_by_peers(node),
             ..ReplicaHealth::default()
         };
         let groups = self.groups.groups();

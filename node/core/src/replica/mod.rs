@@ -177,16 +177,21 @@ impl Replica {
         if self.group.leader().is_none() || self.staleness.is_leader_unresponsive(&self.group) {
             return RejectReasons::both(&Error::NoQuorum);
         }
-        let throttled = self.leader_state.backpressure.is_blocking_writes(node.now);
-        let reason = |access| {
-            self.group
-                .check_preconditions(node, access)
-                .err()
-                .map(|error| error.reason())
-        };
+
+        let reason = |checked: Result<(), Error>| checked.err().map(|error| error.reason());
         RejectReasons {
-            writes: reason(AccessKind::StatusProbe { throttled }),
-            reads: reason(AccessKind::LinearizableRead),
+            writes: reason(self.check_writable(node)),
+            reads: reason(
+                self.group
+                    .check_preconditions(node, AccessKind::LinearizableRead),
+            ),
         }
+    }
+
+    /// Returns the error with which this replica would reject a put.
+    pub(crate) fn check_writable(&self, node: &NodeContext) -> Result<(), Error> {
+        let throttled = self.leader_state.backpressure.is_blocking_writes(node.now);
+        self.group
+            .check_preconditions(node, AccessKind::StatusProbe { throttled })
     }
 }

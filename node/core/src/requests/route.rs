@@ -262,6 +262,10 @@ impl Core {
                 let lag = replica.zone_progress(node).lag();
                 tracker.respond(routed.origin, lag.map(Response::Lag));
             }),
+            ShardRequest::WriteCheck { .. } => self.with_group(id, |replica, node, tracker| {
+                let checked = replica.check_writable(node);
+                tracker.respond(routed.origin, checked.map(|()| Response::Writable));
+            }),
             ShardRequest::LeaseAcquire(acquire) => self.handle_lease_acquire(&routed, acquire),
             ShardRequest::LeaseRenew { lease, .. } => {
                 self.await_read_index(&routed, WaitReason::LeaseRenew(id, lease));

@@ -318,9 +318,10 @@ fn no_response_error(request: &Request) -> Error {
             ShardRequest::LeaseEnd { .. }
             | ShardRequest::Backup(_)
             | ShardRequest::Mirrors { .. } => timeout(EffectStatus::Unknown),
-            ShardRequest::LeaseRenew { .. } | ShardRequest::Read(_) | ShardRequest::Lag { .. } => {
-                timeout(EffectStatus::None)
-            }
+            ShardRequest::LeaseRenew { .. }
+            | ShardRequest::Read(_)
+            | ShardRequest::Lag { .. }
+            | ShardRequest::WriteCheck { .. } => timeout(EffectStatus::None),
         },
         Request::Control(_) | Request::Local(LocalRequest::Recovery(_)) => {
             timeout(EffectStatus::Unknown)

@@ -47,7 +47,7 @@ impl RequestTracker {
         let voters = &node.group_record(group)?.voters;
         let hint = self.leaders.hints.get(&group).copied();
         let is_up = |voter: &NodeId| !node.is_down(*voter);
-        let stays_up = |voter: &NodeId| is_up(voter) && !self.stopping_nodes.contains(voter);
+        let stays_up = |voter: &NodeId| is_up(voter) && !self.avoided_nodes.contains(voter);
         hint.filter(|hint| is_up(hint) && voters.iter().any(|voter| voter.node() == *hint))
             .or_else(|| node.nearest_voter(group, stays_up))
             .or_else(|| node.nearest_voter(group, is_up))

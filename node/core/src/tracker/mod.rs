@@ -39,8 +39,8 @@ pub(crate) struct RequestTracker {
     leaders: LeaderCache,
     /// The time until which requests bypass each node of this zone that has failed to serve one.
     bypassed_until_ns: BTreeMap<NodeId, u64>,
-    /// The nodes that have announced a restart or a shutdown.
-    stopping_nodes: BTreeSet<NodeId>,
+    /// The nodes that are slow, or have announced a restart or a shutdown.
+    avoided_nodes: BTreeSet<NodeId>,
     /// The requests that each peer has recently forwarded to this core, to detect duplicates.
     forward_dedup: BTreeMap<NodeId, ForwardDedup>,
     /// The undelivered responses to requests that the core sent to itself.
@@ -113,7 +113,7 @@ impl RequestTracker {
             waiters: WaiterTable::new(boot_id),
             leaders: LeaderCache::default(),
             bypassed_until_ns: BTreeMap::new(),
-            stopping_nodes: BTreeSet::new(),
+            avoided_nodes: BTreeSet::new(),
             forward_dedup: BTreeMap::new(),
             internal_responses: Vec::new(),
             out: Outputs::default(),

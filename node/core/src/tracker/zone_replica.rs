@@ -42,7 +42,7 @@ impl NodeContext {
 
 impl RequestTracker {
     /// Returns the node with this zone's replica of `group`, unless this core has a replica itself
-    /// or that node has recently failed or is stopping.
+    /// or that node has recently failed, is stopping or is slow.
     pub(super) fn zone_replica(&self, node: &NodeContext, group: GroupId) -> Option<NodeId> {
         if self.has_local_replica(group) {
             return None;
@@ -57,17 +57,17 @@ impl RequestTracker {
             .bypassed_until_ns
             .get(&replica)
             .is_some_and(|until_ns| node.now.mono_ns < *until_ns);
-        let is_available = !node.is_down(replica) && !self.stopping_nodes.contains(&replica);
+        let is_available = !node.is_down(replica) && !self.avoided_nodes.contains(&replica);
         (replica != node.config.node && !is_bypassed && is_available).then_some(replica)
     }
 
-    /// Records whether `peer` is stopping. Requests bypass such a node, because the writes that it is
-    /// relaying when it exits have an unknown outcome.
+    /// Records whether requests should bypass `peer`. A slow node would delay them, and the writes that a
+    /// stopping node is relaying when it exits have an unknown outcome.
     pub(crate) fn record_condition(&mut self, peer: NodeId, condition: NodeCondition) {
-        if condition == NodeCondition::Stopping {
-            self.stopping_nodes.insert(peer);
+        if matches!(condition, NodeCondition::Stopping | NodeCondition::Slow) {
+            self.avoided_nodes.insert(peer);
         } else {
-            self.stopping_nodes.remove(&peer);
+            self.avoided_nodes.remove(&peer);
         }
     }
 

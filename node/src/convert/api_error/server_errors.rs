@@ -213,6 +213,12 @@ impl ApiError {
         .retryable()
     }
 
+    /// Creates the error for a request that would hang until its deadline, with an unknown outcome.
+    pub(crate) fn disk_stalled() -> Self {
+        let message = "the node's disk has stalled; retry on another node";
+        Self::new("DRAINING", Code::Unavailable, message).retryable()
+    }
+
     /// Creates the error for a request to a node that the cluster has not admitted, or not yet, for
     /// example because its data directory is an outdated copy.
     pub(crate) fn not_admitted(reason: String) -> Self {

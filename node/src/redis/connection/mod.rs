@@ -143,7 +143,7 @@ impl CommandLoop<'_> {
             .rules
             .wait_for(|rules| rules.policy != ClusterPolicy::Unknown);
         // After the timeout, each command fails with `NOT_ADMITTED`.
-        drop(timeout(self.session.frontend.command_timeout, known).await);
+        drop(timeout(self.session.frontend.command_timeout(), known).await);
     }
 
     /// Executes the commands that have been received, or waits for more input if there are none.

@@ -95,7 +95,7 @@ impl RedisSession {
             &self.frontend.service,
             keyspace,
             self.principal.permissions(),
-            self.frontend.command_timeout,
+            self.frontend.keyspace_timeout(keyspace),
         )
     }
 

@@ -101,7 +101,7 @@ impl RedisSession {
                 service,
                 name,
                 self.principal.permissions(),
-                self.frontend.command_timeout,
+                self.frontend.command_timeout(),
             );
             match backend.flush().await {
                 Err(error) if flushed > 0 => return Err(errors::partly_deleted(error)),

@@ -92,7 +92,7 @@ async fn count(frontend: Arc<RedisFrontend>, database: usize) -> Option<KeyCount
         &frontend.service,
         frontend.keyspace(database)?,
         Arc::new(Permissions::all().clone()),
-        frontend.command_timeout,
+        frontend.command_timeout(),
     );
     let keys = backend.count_keys().await.ok()?;
     Some(KeyCounts {

@@ -244,7 +244,7 @@ impl RedisSession {
         let (calls, request) = (&self.frontend.service.calls, &request);
         let remote = calls
             .links
-            .call_all_peers(self.frontend.command_timeout, |mut peer| async move {
+            .call_all_peers(self.frontend.command_timeout(), |mut peer| async move {
                 peer.subscribed(request.clone()).await
             });
         let remote = remote

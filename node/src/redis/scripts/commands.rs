@@ -131,7 +131,7 @@ impl RedisSession {
     async fn compile_script(&self, text: Bytes) -> Result<Arc<Script>, Reply> {
         // Copy the source, so that it does not keep the large read buffer alive.
         let text = Bytes::copy_from_slice(&text);
-        let (pool, timeout) = (&self.frontend.scripts.pool, self.frontend.command_timeout);
+        let (pool, timeout) = (&self.frontend.scripts.pool, self.frontend.command_timeout());
         let script = pool.run(timeout, move |_| Script::new(text)).await??;
         let script = Arc::new(script);
         self.frontend.scripts.cache.add(&script);

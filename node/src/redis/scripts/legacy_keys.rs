@@ -46,7 +46,7 @@ impl RedisFrontend {
                 service,
                 name,
                 Arc::new(Permissions::all().clone()),
-                self.command_timeout,
+                self.command_timeout(),
             )
         })
     }

@@ -9,12 +9,13 @@ use meridian_core::api::replica_health::{self, ReplicaHealth};
 use meridian_core::api::request::{GroupStatus, WitnessLogUsage};
 use meridian_core::catalog::{Catalog, Keyspace};
 use meridian_core::ids::KeyspaceId;
+use meridian_core::limits::ROUND_TRIP_MS_MAX;
 use meridian_proto::admin::v1 as pb;
 
 use super::peer_status;
 use crate::config::LoopbackName;
 use crate::convert::keyspace_policy::keyspace_to_wire;
-use crate::health::NodeHealth;
+use crate::health::{NodeFault, NodeHealth, Rejected};
 use crate::mirror_ages::{self, MirrorAge};
 use crate::node_state::NodeState;
 use crate::scrub::ScrubTracker;
@@ -36,15 +37,17 @@ fn saturated_links(links: &crate::links::Links) -> Vec<pb::SaturatedLink> {
 impl AdminService {
     pub(super) async fn current_status(&self, timeout: Duration) -> pb::StatusResponse {
         let shared = &self.calls.shared;
-        let (is_member, catalog) = (shared.is_member(), shared.catalog());
-        let (problem, health) = (shared.not_serving_reason(), shared.health());
-        let groups = self.calls.group_statuses(timeout).await;
+        let (catalog, health) = (shared.catalog(), shared.health());
+        let problem = self.describe_problem(&catalog, &health);
+
+        // Waiting for cores that hang would keep the fault from being reported.
+        let (groups, replicas, mirrors) = match health.fault {
+            Some(NodeFault::DiskStalled | NodeFault::CoreHung) => (None, None, Vec::new()),
+            Some(_) | None => self.query_cores(&catalog, timeout).await,
+        };
         let cores_unresponsive = groups.is_none();
         let groups = groups.unwrap_or_default();
-        let (replicas, mirrors) = tokio::join!(
-            self.calls.replica_health(timeout),
-            mirror_ages::measure(&self.calls, &catalog, timeout)
-        );
+
         let backlog = peer_status::zone_backlogs(&self.calls, &catalog, &groups).await;
         let (disk_free_bytes, disk_total_bytes) = shared.metrics.disk_space();
         pb::StatusResponse {
@@ -54,14 +57,8 @@ impl AdminService {
             node_id: shared.node.0,
             version: env!("CARGO_PKG_VERSION").to_owned(),
             uptime_ms: shared.uptime_ms(),
-            serving: problem.is_none() && is_member && !health.is_rejecting(),
-            reason: problem.unwrap_or_else(|| {
-                if is_member {
-                    health.reason(&catalog)
-                } else {
-                    self.calls.links.join_wait_reason()
-                }
-            }),
+            serving: problem.is_none(),
+            reason: problem.unwrap_or_default(),
             control_leader: control_leader(&catalog, &groups).unwrap_or_default(),
             keyspaces: catalog
                 .open_keyspaces()
@@ -77,7 +74,8 @@ impl AdminService {
             level: catalog.level.0,
             level_known: shared.announcement.level.0,
             rise_by_hand: shared.announcement.manual_upgrade,
-            refused: rejections_to_wire(&catalog, &health),
+            refused: rejections_to_wire(&catalog, &health, false),
+            refused_default_reads: rejections_to_wire(&catalog, &health, true),
             disk: disk_state(shared.disk_condition()).to_owned(),
             disk_free_bytes,
             disk_total_bytes,
@@ -100,9 +98,64 @@ impl AdminService {
             scrub: Some(shared.scrub_status()),
             saturated_links: saturated_links(&self.calls.links),
             catch_ups: shared.catch_ups.borrow().clone(),
+            distant_zones: distant_zones(shared, &catalog),
+            slow_disk_sync_us: shared.disk_latency.slow_sync_us(),
             stale_mirrors: mirrors.iter().filter_map(stale_mirror_to_wire).collect(),
         }
     }
+
+    async fn query_cores<'a>(
+        &self,
+        catalog: &'a Catalog,
+        timeout: Duration,
+    ) -> (
+        Option<Vec<GroupStatus>>,
+        Option<ReplicaHealth>,
+        Vec<MirrorAge<'a>>,
+    ) {
+        let groups = self.calls.group_statuses(timeout).await;
+        let (replicas, mirrors) = tokio::join!(
+            self.calls.replica_health(timeout),
+            mirror_ages::measure(&self.calls, catalog, timeout)
+        );
+        (groups, replicas, mirrors)
+    }
+
+    /// Describes why this node does not serve every request, with the details that only an
+    /// authenticated caller may see.
+    fn describe_problem(&self, catalog: &Catalog, health: &NodeHealth) -> Option<String> {
+        let shared = &self.calls.shared;
+        if let Some(failure) = shared.store_failure() {
+            return Some(failure);
+        }
+
+        match shared.fault() {
+            Some(NodeFault::Stopping) => Some("the node is shutting down".to_owned()),
+            Some(NodeFault::NotAdmitted | NodeFault::InvalidStore) => {
+                let waiting = || self.calls.links.join_wait_reason();
+                Some(shared.invalid_store_reason().unwrap_or_else(waiting))
+            }
+            Some(fault) => Some(fault.describe().to_owned()),
+            None if shared.disk_condition() == NodeCondition::DiskFull => {
+                Some("the disk is full".to_owned())
+            }
+            None => health.describe_rejection(catalog),
+        }
+    }
+}
+
+fn distant_zones(shared: &NodeState, catalog: &Catalog) -> Vec<pb::DistantZone> {
+    let round_trips = shared.round_trips.current().into_iter();
+    let zones = round_trips.filter_map(|(zone, round_trip)| {
+        Some(pb::DistantZone {
+            zone: catalog.zones.get(&zone)?.clone(),
+            round_trip_ms: round_trip.as_millis().saturating_as(),
+            limit_ms: ROUND_TRIP_MS_MAX,
+        })
+    });
+    zones
+        .filter(|zone| zone.round_trip_ms > zone.limit_ms)
+        .collect()
 }
 
 /// Returns the name of the node that leads the control group, if it is known.
@@ -172,20 +225,32 @@ const fn disk_state(condition: NodeCondition) -> &'static str {
         NodeCondition::Healthy
         | NodeCondition::DiskTight
         | NodeCondition::Stopping
+        | NodeCondition::Slow
         | NodeCondition::Damaged => "ok",
         NodeCondition::DiskLow => "low",
         NodeCondition::DiskFull => "full",
     }
 }
 
-fn rejections_to_wire(catalog: &Catalog, health: &NodeHealth) -> Vec<pb::Refusal> {
-    let encoded = health.rejections.iter().filter_map(|rejection| {
-        let shards = rejection.shards.iter().map(|shard| u32::from(shard.0));
+/// Returns either the rejections of reads at a default level, or all others.
+fn rejections_to_wire(
+    catalog: &Catalog,
+    health: &NodeHealth,
+    of_default_reads: bool,
+) -> Vec<pb::Refusal> {
+    let rejections = health.rejections.iter();
+    let selected = rejections
+        .filter(|found| (found.rejection.requests == Rejected::DefaultReads) == of_default_reads);
+    let encoded = selected.filter_map(|found| {
         Some(pb::Refusal {
-            keyspace: catalog.keyspaces.get(&rejection.keyspace)?.name.clone(),
-            shards: shards.collect(),
-            reads: rejection.includes_reads,
-            reason: rejection.reason.to_owned(),
+            keyspace: catalog.keyspaces.get(&found.keyspace)?.name.clone(),
+            shards: found
+                .shards
+                .iter()
+                .map(|shard| u32::from(shard.0))
+                .collect(),
+            reads: found.rejection.requests != Rejected::Writes,
+            reason: found.rejection.reason.to_owned(),
         })
     });
     encoded.collect()

@@ -92,13 +92,17 @@ pub(in crate::service) struct ReplyDestination<'a> {
 
 impl KvService {
     /// Checks that the node accepts client requests. Fails while the node is shutting down or
-    /// bootstrapping, or while its store is not valid, for example after its removal from the
-    /// cluster.
+    /// bootstrapping, while its disk has stalled, or while its store is not valid, for example after its
+    /// removal from the cluster.
     pub(crate) fn admit(&self) -> Result<(), ApiError> {
         let shared = &self.calls.shared;
         if shared.is_draining() {
             return Err(ApiError::draining());
         }
+        if shared.disk_latency.is_stalled() {
+            return Err(ApiError::disk_stalled());
+        }
+
         let awaited = || (!shared.is_member()).then(|| self.calls.links.join_wait_reason());
         let reason = shared.invalid_store_reason().or_else(awaited);
         reason.map_or(Ok(()), |reason| Err(ApiError::not_admitted(reason)))

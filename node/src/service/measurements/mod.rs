@@ -20,6 +20,7 @@ use super::AdminService;
 use super::admin_api::AdminCtx;
 use crate::access::Authorized;
 use crate::convert::ApiError;
+use crate::health::Rejected;
 
 /// How long a failing measurement of a keyspace's lag or digest is retried. This covers transient
 /// causes: the creation or alteration of the keyspace, and leader elections.
@@ -135,7 +136,9 @@ impl AdminService {
     fn is_rejecting(&self, keyspace: KeyspaceId) -> bool {
         let health = self.calls.shared.health();
         let mut rejections = health.rejections.iter();
-        rejections.any(|rejection| rejection.keyspace == keyspace)
+        rejections.any(|shards| {
+            shards.keyspace == keyspace && shards.rejection.requests != Rejected::DefaultReads
+        })
     }
 }
 

@@ -31,6 +31,8 @@ pub enum Response {
         /// groups.
         successor: Option<KeyspaceId>,
     },
+    /// The shard's leader would accept a put.
+    Writable,
     /// The keyspace was deleted.
     KeyspaceDeleted(KeyspaceId),
     /// The replication lag of each other zone.

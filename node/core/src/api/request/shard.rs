@@ -53,6 +53,14 @@ pub enum ShardRequest {
     },
     /// A request from a backup or a restore.
     Backup(BackupRequest),
+    /// Asks the leader whether it would accept a put now, without writing. Returns
+    /// [`Response::Writable`](super::Response::Writable), or the error that the put would get.
+    WriteCheck {
+        /// The keyspace.
+        keyspace: KeyspaceId,
+        /// The shard.
+        shard: ShardId,
+    },
 }
 
 impl ShardRequest {
@@ -65,6 +73,7 @@ impl ShardRequest {
             Self::LeaseAcquire(acquire) => acquire.keyspace,
             Self::Backup(request) => request.target_shard().0,
             Self::Lag { keyspace, .. }
+            | Self::WriteCheck { keyspace, .. }
             | Self::LeaseRenew { keyspace, .. }
             | Self::LeaseEnd { keyspace, .. }
             | Self::Mirrors { keyspace, .. } => *keyspace,
@@ -77,7 +86,7 @@ impl ShardRequest {
             Self::Write(write, _) => shard_of_key(&write.key),
             Self::Read(read) => read.query.shard(shard_of_key),
             Self::Transact(transaction) => transaction.anchor(shard_of_key),
-            Self::Lag { shard, .. } => *shard,
+            Self::Lag { shard, .. } | Self::WriteCheck { shard, .. } => *shard,
             Self::LeaseAcquire(acquire) => shard_of_key(&acquire.name),
             Self::LeaseRenew { lease, .. } | Self::LeaseEnd { lease, .. } => {
                 shard_of_key(&lease.name)
@@ -97,6 +106,7 @@ impl ShardRequest {
             Self::Read(read) => read.query.required_level(),
             Self::Transact(transaction) => transaction_level(transaction),
             Self::Backup(request) => request.required_level(),
+            Self::WriteCheck { .. } => FeatureLevel::WRITE_CHECKS,
             Self::Lag { .. }
             | Self::LeaseAcquire(_)
             | Self::LeaseRenew { .. }

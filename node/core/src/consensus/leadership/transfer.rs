@@ -216,6 +216,7 @@ impl Group {
                 NodeCondition::Healthy
                 | NodeCondition::DiskTight
                 | NodeCondition::Stopping
+                | NodeCondition::Slow
                 | NodeCondition::Damaged,
             )
             | None => false,
