@@ -8,10 +8,11 @@ macro_rules! experiments {
 }
 
 /// The name and TOML definition of each built-in experiment.
-pub(super) const ALL: [(&str, &str); 20] = experiments![
+pub(super) const ALL: [(&str, &str); 22] = experiments![
     "zone-cut",
     "one-way",
     "bridge",
+    "cut-link",
     "flapping",
     "slow-link",
     "leader-killed",
@@ -22,6 +23,7 @@ pub(super) const ALL: [(&str, &str); 20] = experiments![
     "rolling-restart",
     "clocks",
     "full-disk",
+    "slow-disk",
     "overload",
     "delete-in-cut",
     "mirror-killed",

@@ -183,6 +183,8 @@ pub enum FaultType {
     LoseDisk(FaultTarget),
     /// The nodes' disks run out of free space.
     FillDisk(FaultTarget),
+    /// The nodes' fsyncs take about 250 ms.
+    SlowDisk(FaultTarget),
     /// The nodes' wall clocks jump by this many milliseconds.
     SetClock(Vec<usize>, i64),
     /// The keyspace is changed to this replication mode.
@@ -213,6 +215,7 @@ impl Fault {
             | FaultType::Pause(_)
             | FaultType::Restart(_)
             | FaultType::LoseDisk(_)
+            | FaultType::SlowDisk(_)
             | FaultType::FillDisk(_) => self.at_ms + self.for_ms,
         }
     }
@@ -245,6 +248,7 @@ impl Fault {
             }
             FaultType::LoseDisk(target) => format!("disk lost: {}", target.describe(topology)),
             FaultType::FillDisk(target) => format!("disk full: {}", target.describe(topology)),
+            FaultType::SlowDisk(target) => format!("disk slow: {}", target.describe(topology)),
             FaultType::SetClock(nodes, by_ms) => {
                 let hours = by_ms / 3_600_000;
                 let by = if hours == 0 {
@@ -273,6 +277,7 @@ impl Fault {
             FaultType::Kill(target)
             | FaultType::Pause(target)
             | FaultType::LoseDisk(target)
+            | FaultType::SlowDisk(target)
             | FaultType::FillDisk(target) => match target {
                 FaultTarget::Nodes(nodes) => zones_of_nodes(nodes, topology),
                 FaultTarget::Leader => (0..topology.zones.len()).collect(),

@@ -117,6 +117,7 @@ fn blocks_link(
         | FaultType::Delay(..)
         | FaultType::Restart(_)
         | FaultType::FillDisk(_)
+        | FaultType::SlowDisk(_)
         | FaultType::SetClock(..)
         | FaultType::ChangeMode(_)
         | FaultType::Promote(_) => false,

@@ -21,7 +21,7 @@ const DISK_LOSS_DOWNTIME_MS: u64 = 2_000;
 const FAULTS_MAX: usize = 100;
 
 const FAULT_KEYS: &str =
-    "cut, loss, slow, kill, pause, restart, lose-disk, fill-disk, clock, alter, promote";
+    "cut, loss, slow, kill, pause, restart, lose-disk, fill-disk, slow-disk, clock, alter, promote";
 
 #[derive(Clone, Debug, Deserialize)]
 #[serde(untagged)]
@@ -46,6 +46,7 @@ pub(super) struct RawFault {
     restart: Option<Spanned<RawTargetNames>>,
     lose_disk: Option<Spanned<RawTargetNames>>,
     fill_disk: Option<Spanned<RawTargetNames>>,
+    slow_disk: Option<Spanned<RawTargetNames>>,
     clock: Option<Spanned<RawTargetNames>>,
     alter: Option<Spanned<String>>,
     promote: Option<Spanned<String>>,
@@ -201,6 +202,10 @@ impl RawFault {
                 DurationRule::Required,
             ));
         }
+        if let Some(names) = &self.slow_disk {
+            let slow = FaultType::SlowDisk(parse_target("slow-disk", names, topology)?);
+            kinds.push((slow, DurationRule::Required));
+        }
         if let Some(names) = &self.clock {
             let by = self.by.as_ref();
             let by = by.ok_or_else(|| {
@@ -263,6 +268,7 @@ impl RawFault {
             | FaultType::Restart(_)
             | FaultType::LoseDisk(_)
             | FaultType::FillDisk(_)
+            | FaultType::SlowDisk(_)
             | FaultType::ChangeMode(_)
             | FaultType::Promote(_) => (false, false, false),
         };

@@ -80,8 +80,11 @@ fn fault_steps(index: usize, fault: &Fault) -> Result<Vec<(u64, TimelineStep)>, 
             (0..).zip(nodes).flat_map(restart).collect()
         }
         FaultType::ChangeMode(mode) => vec![(begin, TimelineStep::ChangeMode(*mode))],
-        FaultType::FillDisk(_) | FaultType::SetClock(..) | FaultType::Promote(_) => {
-            let message = "the faults fill-disk, clock and promote are supported only by the simulator; use --on sim";
+        FaultType::FillDisk(_)
+        | FaultType::SlowDisk(_)
+        | FaultType::SetClock(..)
+        | FaultType::Promote(_) => {
+            let message = "the faults fill-disk, slow-disk, clock and promote are supported only by the simulator; use --on sim";
             return Err(message.to_owned());
         }
     })

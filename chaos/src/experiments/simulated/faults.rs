@@ -17,6 +17,9 @@ use crate::sim::rng::{MS, SEC};
 /// The downtime of each node in a rolling restart.
 const RESTART_DOWNTIME_NS: u64 = SEC;
 
+/// The factor that makes the fsyncs of an experiment's disks take about 250 ms.
+const SLOW_DISK_FACTOR: u64 = 625;
+
 /// Returns the scripted faults that implement `fault`, each with its time.
 pub(super) fn script_fault(fault: &Fault, topology: &ClusterTopology) -> Vec<(u64, ScriptedFault)> {
     let at = BOOTSTRAP_NS + fault.at_ms * MS;
@@ -65,6 +68,7 @@ pub(super) fn script_fault(fault: &Fault, topology: &ClusterTopology) -> Vec<(u6
             condition: NodeCondition::DiskFull,
             for_ns,
         }),
+        FaultType::SlowDisk(target) => on_target(target, slow_disk),
         FaultType::SetClock(nodes, by_ms) => {
             let (nodes, by_ms) = (nodes.iter(), *by_ms);
             let set = |node: &usize| {
@@ -86,6 +90,14 @@ pub(super) fn script_fault(fault: &Fault, topology: &ClusterTopology) -> Vec<(u6
                 ScriptedFault::Request(AlterAction::Promote { zone, force: true }),
             )]
         }
+    }
+}
+
+const fn slow_disk(node: usize, for_ns: u64) -> FaultAction {
+    FaultAction::SlowDisk {
+        node,
+        factor: SLOW_DISK_FACTOR,
+        for_ns,
     }
 }
 
