@@ -15,6 +15,8 @@ HANG_SECONDS = 45
 REJECTION_SECONDS = 3
 # A client notices a frozen node only through a timeout, so its first request to that node takes longer.
 FROZEN_REJECTION_SECONDS = 5
+# The conditions in which a node stops responding without closing its connections.
+SILENT_CONDITIONS = ("frozen", "hung-disk")
 
 
 @dataclass(frozen=True)
@@ -67,7 +69,7 @@ def run_cell(feature: Feature, cell: Cell, condition: str) -> Outcome:
     seconds = time.monotonic() - started
     if thread.is_alive():
         return Outcome("HANG", f"no result after {HANG_SECONDS} s")
-    has_crashed_node = condition in ("killed", "frozen")
+    has_crashed_node = condition in ("killed", *SILENT_CONDITIONS)
     if errors and has_crashed_node and cell.target.needs_all_zones and feature.writes and is_zone_missing(errors[0]):
         return ZONES_SHORT
     if not must_be_rejected(feature, cell):
@@ -76,6 +78,6 @@ def run_cell(feature: Feature, cell: Cell, condition: str) -> Outcome:
         return Outcome("FAIL", "succeeded, although a mirror must reject it")
     if not is_mirror_rejection(errors[0]):
         return Outcome("FAIL", describe(errors[0]))
-    if seconds > (FROZEN_REJECTION_SECONDS if condition == "frozen" else REJECTION_SECONDS):
+    if seconds > (FROZEN_REJECTION_SECONDS if condition in SILENT_CONDITIONS else REJECTION_SECONDS):
         return Outcome("SLOW", f"rejected only after {seconds:.1f} s")
     return Outcome("rejected")

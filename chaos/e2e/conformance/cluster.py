@@ -5,11 +5,13 @@ import signal
 import socket
 import subprocess
 import time
+import urllib.error
+import urllib.request
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
-CLIENT_PORT, PEER_PORT, REDIS_PORT, CONSOLE_PORT = 7400, 7401, 7403, 7404
+CLIENT_PORT, PEER_PORT, METRICS_PORT, REDIS_PORT, CONSOLE_PORT = range(7400, 7405)
 
 
 @dataclass(frozen=True)
@@ -27,7 +29,10 @@ class Node:
     zone: str
     host: str
     process: subprocess.Popen | None = None
+    # Whether clients may use the node.
     is_up: bool = False
+    # The environment of its process, if that differs from ours.
+    environment: dict[str, str] | None = None
 
 
 class CommandFailed(Exception):
@@ -48,7 +53,7 @@ def free_subnet(hosts: int) -> str:
         subnet = f"127.{random.randrange(20, 220)}.{random.randrange(1, 250)}"
         try:
             for host in range(1, hosts + 1):
-                for port in (CLIENT_PORT, PEER_PORT, REDIS_PORT, CONSOLE_PORT):
+                for port in (CLIENT_PORT, PEER_PORT, METRICS_PORT, REDIS_PORT, CONSOLE_PORT):
                     socket.create_server((f"{subnet}.{host}", port)).close()
         except OSError:
             continue
@@ -76,6 +81,7 @@ class Cluster:
         for number, node in enumerate(self.nodes, 1):
             lines += ["[[node]]", f'name = "{node.name}"', f"id = {number}", f'zone = "{node.zone}"']
             lines += [f'addr = "{node.host}:{CLIENT_PORT}"', f'peer_addr = "{node.host}:{PEER_PORT}"']
+            lines += [f'metrics_addr = "{node.host}:{METRICS_PORT}"']
         (self.directory / "cluster.toml").write_text("\n".join(lines))
         (self.directory / "node.toml").write_text(f"redis_databases = {self.redis_databases}\n{self.settings}")
         try:
@@ -98,7 +104,7 @@ class Cluster:
         command += ["--node", node.name, "--data", node.name]
         command += ["--redis-addr", f"{node.host}:{REDIS_PORT}", "--console-addr", f"{node.host}:{CONSOLE_PORT}"]
         with open(self.directory / f"{node.name}.log", "a") as log:
-            node.process = subprocess.Popen(command, cwd=self.directory, stdout=log, stderr=log)
+            node.process = subprocess.Popen(command, cwd=self.directory, env=node.environment, stdout=log, stderr=log)
         node.is_up = True
 
     def kill(self, node: Node) -> None:
@@ -135,8 +141,21 @@ class Cluster:
     def kv(self, *arguments: str, endpoint: str | None = None) -> str:
         result = self.try_kv(*arguments, endpoint=endpoint)
         if result.returncode:
-            raise CommandFailed(f"kv {arguments[0]} exited with {result.returncode}: {result.stderr.strip()}")
+            errors = [line for line in result.stderr.splitlines() if not line.startswith("note:")]
+            raise CommandFailed(f"kv {arguments[0]} exited with {result.returncode}: {' '.join(errors)}")
         return result.stdout
+
+    def headline(self) -> str:
+        return self.try_kv("status").stdout.partition("\n")[0]
+
+    def is_ready(self, node: Node, query: str = "") -> bool:
+        """Returns whether the node's /readyz succeeds, as a load balancer would see it."""
+        opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+        try:
+            opener.open(f"http://{node.host}:{METRICS_PORT}/readyz{query}", timeout=3).close()
+        except (urllib.error.URLError, TimeoutError):
+            return False
+        return True
 
     def wait_until_healthy(self) -> None:
         wait_until(lambda: self.try_kv("health").returncode == 0, "kv health to succeed", 90)

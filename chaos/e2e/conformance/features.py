@@ -13,7 +13,7 @@ from meridian.collections import lists as list_ops
 from meridian.collections import sets as set_ops
 from meridian.collections import sorted_sets as sorted_set_ops
 from meridian.levels import read_level
-from cluster import CLIENT_PORT, CONSOLE_PORT, wait_until
+from cluster import wait_until
 from targets import EXISTING_KEYS, Cell
 
 
@@ -365,10 +365,9 @@ def console_api(cell):
         return len(call("keys", keyspace=cell.target.keyspace, prefix=prefix)["names"])
 
     cell.fill()
-    host = cell.cluster.live_nodes(cell.zone)[0].host
-    origin, token = f"http://{host}:{CONSOLE_PORT}", ""
     browser = urllib.request.build_opener(urllib.request.ProxyHandler({}), urllib.request.HTTPCookieProcessor())
-    link = cell.cluster.kv("console", endpoint=f"{host}:{CLIENT_PORT}")
-    token = call("open", link=re.search(r"#open=(\S+)", link)[1])["token"]
+    link = cell.cluster.kv("console", endpoint=cell.cluster.endpoints(cell.zone)[0])
+    (origin, secret), token = re.search(r"(http://[^/]+)/.*#open=(\S+)", link).groups(), ""
+    token = call("open", link=secret)["token"]
     assert cell.target.keyspace in json.dumps(call("cluster"))
     wait_until(lambda: listed_keys() == len(cell.keys), "the console to list the keys")

@@ -1,18 +1,22 @@
 """Runs every feature on every mode, topology and condition, and prints a table. Exits with 1 if a cell fails."""
 
 import argparse
+import itertools
 import logging
 import os
 import shutil
 import sys
 import tempfile
+import time
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
 from pathlib import Path
 
 from cells import ZONES_SHORT, Outcome, run_cell
 from cluster import Cluster, Node, Topology, wait_until
 from features import FEATURES, Feature
 from load import Load
+from machine_faults import FOREVER_MS, MachineFaults
 from split_state import SplitState
 from targets import EXISTING_KEYS, Cell, Clients, Target, targets_for
 
@@ -21,21 +25,39 @@ TOPOLOGIES = {
     "1x5": Topology("one zone of five nodes", ("us-east",), 5),
     "2x3+witness": Topology("two zones of three nodes and a witness", ("us-east", "eu-west"), 3, "tiebreak"),
 }
-CONDITIONS = ("healthy", "killed", "frozen", "rolling-restart", "split")
+# The conditions that need a third zone or a witness.
+WAN_CONDITIONS = ("link-cut", "one-way-cut", "long-round-trip")
+MACHINE_CONDITIONS = ("node-cut-off", "slow-disk", "hung-disk")
+CONDITIONS = ("healthy", "killed", "frozen", *WAN_CONDITIONS, *MACHINE_CONDITIONS, "rolling-restart", "split")
 PARALLEL_CELLS = 4
+# On long links the cells mostly wait.
+DISTANT_PARALLEL_CELLS = 12
+# The time within which every operation must work again after a link is cut or has become slow, or a disk hangs.
+RECOVERY_SECONDS = 10
 # A split ends near the default count. With three times the default, nine debug builds overload two cores.
 SHARDS_BEFORE_SPLIT, SHARDS_AFTER_SPLIT = "2", "6"
-LOAD_ROW, STATE_ROW, HEALTH_ROW = "continuous load", "earlier state", "health and status"
+LOAD_ROW, STATE_ROW, HEALTH_ROW, PROBE_ROW = "continuous load", "earlier state", "health and status", "readiness"
 
 # The outcome of each row and column.
 Table = dict[tuple[str, str], Outcome]
 
 
+@dataclass(frozen=True)
+class Report:
+    """What the operator must be told during a condition."""
+
+    # Text that the first line of `kv status` must contain.
+    headline: str = ""
+    # The node that cannot serve. Only this one may be unready, and `kv health` fails only if there is one.
+    faulty: Node | None = None
+
+
 class Matrix:
     """The cells of one topology. The faults hit the zone of the clients."""
 
-    def __init__(self, cluster: Cluster, targets: list[Target], features: list[Feature], options: tuple[str, ...]):
+    def __init__(self, cluster: Cluster, targets: list[Target], features: list[Feature], options: tuple[str, ...], faults: MachineFaults):
         self.cluster = cluster
+        self.faults = faults
         self.targets = targets
         # Only the native clients can forward a request.
         is_native = {feature: not feature.name.startswith(("redis", "console", "backup")) for feature in features}
@@ -57,52 +79,119 @@ class Matrix:
             feature, target = pair
             return run_cell(feature, Cell(self.cluster, target, self.clients[target]), condition)
 
-        with ThreadPoolExecutor(PARALLEL_CELLS) as pool:
+        with ThreadPoolExecutor(DISTANT_PARALLEL_CELLS if condition == "long-round-trip" else PARALLEL_CELLS) as pool:
             outcomes = pool.map(run, pairs)
             return {(feature.name, target.name): outcome for (feature, target), outcome in zip(pairs, outcomes)}
 
-    def check_reports(self, table: Table, down: Node | None) -> Table:
-        """Checks that `kv health` and `kv status` agree with what the clients experienced."""
-        code = self.cluster.try_kv("health").returncode
-        headline = self.cluster.try_kv("status").stdout.partition("\n")[0]
+    def check_reports(self, table: Table, report: Report) -> Table:
+        """Checks that `kv health`, `kv status` and /readyz agree with what the clients experienced."""
+        cluster = self.cluster
+        code, headline = cluster.try_kv("health").returncode, cluster.headline()
+        misjudged = [node.name for node in cluster.nodes if cluster.is_ready(node) == (node is report.faulty)]
+
         reports = {}
         for target in self.targets:
             outcomes = [outcome for (_, column), outcome in table.items() if column == target.name]
             has_failed = any(outcome.failure or outcome == ZONES_SHORT for outcome in outcomes)
+            requests = f"requests {'failed' if has_failed else 'succeeded'}"
+
             failure = None
-            if code != (5 if down else 0):
+            if code != (5 if report.faulty else 0):
                 failure = f"kv health exited with {code}"
-            elif down and down.name not in headline:
-                failure = f"kv status does not name {down.name}: {headline}"
+            elif report.headline not in headline:
+                failure = f"kv status does not name {report.headline}: {headline}"
             elif has_failed != (target.keyspace in headline):
-                failure = f"requests {'failed' if has_failed else 'succeeded'}, but kv status prints: {headline}"
+                failure = f"{requests}, but kv status prints: {headline}"
             reports[HEALTH_ROW, target.name] = Outcome("FAIL" if failure else "ok", failure)
+
+            nodes = cluster.live_nodes(cluster.topology.zones[0])
+            wrong = misjudged + [node.name for node in nodes if cluster.is_ready(node, f"?keyspace={target.keyspace}") == has_failed]
+            reports[PROBE_ROW, target.name] = Outcome("FAIL", f"{requests}, but /readyz is wrong on {wrong}") if wrong else Outcome("ok")
         return reports
 
-    def run_with(self, condition: str, down: Node | None) -> Table:
-        if down:
-            wait_until(lambda: down.name in self.cluster.try_kv("status").stdout.partition("\n")[0], "kv status", 30)
+    def run_with(self, condition: str, report: Report) -> Table:
+        wait_until(lambda: report.headline in self.cluster.headline(), f"kv status to name {report.headline}", 30)
         table = self.run_cells(self.pairs, condition)
-        return table | self.check_reports(table, down)
+        return table | self.check_reports(table, report)
 
     def healthy(self) -> Table:
-        return self.run_with("healthy", None)
+        return self.run_with("healthy", Report())
 
     def killed(self) -> Table:
         # The first node of a zone coordinates its mirrors.
         node = self.cluster.nodes[0]
         self.cluster.kill(node)
-        table = self.run_with("killed", node)
+        table = self.run_with("killed", Report(node.name, node))
         self.cluster.start(node)
-        self.cluster.wait_until_healthy()
         return table
 
     def frozen(self) -> Table:
         node = self.cluster.nodes[1]
         self.cluster.freeze(node)
-        table = self.run_with("frozen", node)
+        table = self.run_with("frozen", Report(node.name, node))
         self.cluster.thaw(node)
-        self.cluster.wait_until_healthy()
+        return table
+
+    def link_cut(self, *options: str) -> Table:
+        """Cuts the link between the clients' zone and the home zone of its mirror."""
+        self.cluster.kv("fault", "block", *self.cluster.topology.zones[:2], *options)
+        time.sleep(RECOVERY_SECONDS)
+        table = self.run_with("link-cut", Report("their messages pass through"))
+        self.cluster.kv("fault", "heal")
+        return table
+
+    def one_way_cut(self) -> Table:
+        return self.link_cut("--one-way")
+
+    def long_round_trip(self) -> Table:
+        def set_delay(delay: str) -> None:
+            for pair in itertools.combinations({node.zone for node in self.cluster.nodes}, 2):
+                self.cluster.kv("fault", "delay", *pair, delay)
+
+        set_delay("150ms")
+        time.sleep(RECOVERY_SECONDS)
+        table = self.run_with("long-round-trip", Report())
+        set_delay("0ms")
+        return table
+
+    def node_cut_off(self) -> Table:
+        """Cuts a node off from the others of its zone. It still reaches the other zones, and clients reach it."""
+        node = self.cluster.nodes[2]
+        node.is_up = False
+        for other in self.cluster.live_nodes(node.zone):
+            self.faults.cut(node, other)
+        wait_until(lambda: not self.cluster.is_ready(node), f"{node.name} to become unready", RECOVERY_SECONDS)
+
+        table = self.run_with("node-cut-off", Report(node.name, node))
+        self.faults.heal()
+        node.is_up = True
+        return table
+
+    def slow_disk(self) -> Table:
+        node = self.cluster.nodes[0]
+        node.is_up = False
+        self.faults.delay_fsyncs(node, 250)
+        wait_until(lambda: not self.cluster.is_ready(node), f"{node.name} to become unready", 30)
+        time.sleep(RECOVERY_SECONDS)
+
+        table = self.run_with("slow-disk", Report(f"The disk of node {node.name} is slow", node))
+        self.faults.heal()
+        wait_until(lambda: self.cluster.is_ready(node), "the disk to count as recovered", 60)
+        node.is_up = True
+        return table
+
+    def hung_disk(self) -> Table:
+        """Hangs a node's disk. The node exits by itself after a minute, which is usually while the cells run."""
+        node = self.cluster.nodes[1]
+        node.is_up = False
+        self.faults.delay_fsyncs(node, FOREVER_MS)
+        time.sleep(RECOVERY_SECONDS)
+        assert not self.cluster.is_ready(node), f"{node.name} is still ready"
+
+        table = self.run_with("hung-disk", Report(node.name, node))
+        wait_until(lambda: node.process.poll(), f"{node.name} to exit with an error", 90)
+        self.faults.heal()
+        self.cluster.start(node)
         return table
 
     def rolling_restart(self) -> Table:
@@ -135,11 +224,11 @@ class Matrix:
             if target.home:
                 self.cluster.kv("--timeout", "30s", "mirror", "now", target.keyspace)
         self.cluster.wait_until_healthy()
-        return table | self.run_with("split", None)
+        return table | self.run_with("split", Report())
 
 
 def print_table(title: str, table: Table, columns: list[str]) -> None:
-    rows = [feature.name for feature in FEATURES] + [LOAD_ROW, STATE_ROW, HEALTH_ROW]
+    rows = [feature.name for feature in FEATURES] + [LOAD_ROW, STATE_ROW, HEALTH_ROW, PROBE_ROW]
     print(f"\n{title}\n{'':20}" + "".join(f"{column:10}" for column in columns).rstrip())
     failures = []
     for row in rows:
@@ -155,12 +244,19 @@ def run_topology(topology: Topology, conditions: list[str], features: list[Featu
     options = ("--shards", SHARDS_BEFORE_SPLIT) if "split" in conditions else ()
     outcomes: list[Outcome] = []
     directory.mkdir()
-    with Cluster(topology, directory, sorted({target.keyspace for target in targets})) as cluster:
-        matrix = Matrix(cluster, targets, features, options)
+
+    cluster = Cluster(topology, directory, sorted({target.keyspace for target in targets}), "allow_fault_injection = true")
+    faults = MachineFaults(directory)
+    for node in cluster.nodes:
+        node.environment = faults.environment(node)
+
+    with cluster:
+        matrix = Matrix(cluster, targets, features, options, faults)
         for condition in conditions:
             table = getattr(matrix, condition.replace("-", "_"))()
             print_table(f"{topology.name}, {condition}", table, [target.name for target in targets])
             outcomes += table.values()
+            cluster.wait_until_healthy()
     return outcomes
 
 
@@ -182,12 +278,15 @@ def main() -> int:
     os.environ.update(XDG_CONFIG_HOME=str(work), XDG_STATE_HOME=str(work))
     outcomes: list[Outcome] = []
     conditions = arguments.condition or list(CONDITIONS)
-    faults = [condition for condition in conditions if condition != "split"]
     for name in dict.fromkeys(arguments.topology or TOPOLOGIES):
+        omitted = ("split", *(WAN_CONDITIONS if len(TOPOLOGIES[name].zones) == 1 else ()))
+        faults = [condition for condition in conditions if condition not in omitted]
         if faults:
             outcomes += run_topology(TOPOLOGIES[name], faults, features, work / name)
         if "split" in conditions:
             outcomes += run_topology(TOPOLOGIES[name], ["split"], features, work / f"{name}-split")
+    if not outcomes:
+        parser.error("these conditions need a topology with several zones")
     failed = sum(outcome.failure is not None for outcome in outcomes)
     print(f"conformance: {len(outcomes) - failed} of {len(outcomes)} cells conform")
     if not failed:
