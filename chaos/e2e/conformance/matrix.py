@@ -86,7 +86,7 @@ class Matrix:
     def check_reports(self, table: Table, report: Report) -> Table:
         """Checks that `kv health`, `kv status` and /readyz agree with what the clients experienced."""
         cluster = self.cluster
-        code, headline = cluster.try_kv("health").returncode, cluster.headline()
+        health, headline = cluster.try_kv("health"), cluster.headline()
         misjudged = [node.name for node in cluster.nodes if cluster.is_ready(node) == (node is report.faulty)]
 
         reports = {}
@@ -96,8 +96,9 @@ class Matrix:
             requests = f"requests {'failed' if has_failed else 'succeeded'}"
 
             failure = None
-            if code != (5 if report.faulty else 0):
-                failure = f"kv health exited with {code}"
+            if health.returncode != (5 if report.faulty else 0):
+                problems = [line for line in (health.stdout + health.stderr).splitlines() if not line.endswith(" serving")]
+                failure = f"kv health exited with {health.returncode}: {' '.join(problems)}"
             elif report.headline not in headline:
                 failure = f"kv status does not name {report.headline}: {headline}"
             elif has_failed != (target.keyspace in headline):
