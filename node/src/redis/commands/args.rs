@@ -2,6 +2,8 @@
 
 use bytes::Bytes;
 
+use crate::redis::protocol::arguments::parse_integer;
+
 /// The arguments of a command, with the command name at index 0. Their number has already been
 /// checked against the command's arity.
 #[derive(Clone, Copy, Debug)]
@@ -36,18 +38,31 @@ pub(in crate::redis) enum KeySpec {
     Pairs,
     /// All but the last, which is a timeout.
     AllButLast,
+    /// The first argument is the number of keys that follow it.
+    Counted,
+    /// A key, and then the keys of `Counted`.
+    FirstAndCounted,
 }
 
 impl KeySpec {
     pub(in crate::redis) fn extract(self, args: &[Bytes]) -> impl Iterator<Item = &Bytes> {
-        let (count, step) = match self {
-            Self::None => (0, 1),
-            Self::First => (1, 1),
-            Self::FirstTwo => (2, 1),
-            Self::All => (usize::MAX, 1),
-            Self::Pairs => (usize::MAX, 2),
-            Self::AllButLast => (args.len().saturating_sub(2), 1),
+        let counted = |index: usize| {
+            let count = args.get(index).and_then(|count| parse_integer(count).ok());
+            count.map_or(0, |count| usize::try_from(count).unwrap_or(0))
         };
-        args.iter().skip(1).step_by(step).take(count)
+        let (start, count, step) = match self {
+            Self::None => (1, 0, 1),
+            Self::First => (1, 1, 1),
+            Self::FirstTwo => (1, 2, 1),
+            Self::All => (1, usize::MAX, 1),
+            Self::Pairs => (1, usize::MAX, 2),
+            Self::AllButLast => (1, args.len().saturating_sub(2), 1),
+            Self::Counted => (2, counted(1), 1),
+            Self::FirstAndCounted => (3, counted(2), 1),
+        };
+
+        let first = args.get(1).filter(|_| self == Self::FirstAndCounted);
+        let others = args.iter().skip(start).step_by(step).take(count);
+        first.into_iter().chain(others)
     }
 }

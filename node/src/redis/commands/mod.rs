@@ -27,7 +27,7 @@ pub(super) use args::{CommandArgs, KeySpec};
 pub(super) use collections::{
     BlockingPop, MemberCommand, MemberFormat, failure_reply, parse_member_command,
 };
-use collections::{lists, pop_without_blocking, sets};
+use collections::{list_search, lists, multi_pop, pop_without_blocking, score_aggregation, sets};
 pub(super) use hashes::field_pairs;
 pub(super) use set::{SetCondition, SetOptions};
 
@@ -260,9 +260,12 @@ pub(super) static ALL: &[CommandSpec] = &[
         CommandHandler::Standalone(StandaloneCommand::Keys),
     ),
     members("lindex", 3),
+    data("linsert", 5, KeySpec::First, list_search::linsert),
     members("llen", 2),
     data("lmove", 5, KeySpec::FirstTwo, lists::lmove),
+    data("lmpop", -4, KeySpec::Counted, multi_pop::lmpop),
     members("lpop", -2),
+    data("lpos", -3, KeySpec::First, list_search::lpos),
     members("lpush", -3),
     members("lpushx", -3),
     members("lrange", 4),
@@ -369,7 +372,14 @@ pub(super) static ALL: &[CommandSpec] = &[
     members("zcard", 2),
     members("zcount", 4),
     members("zincrby", 4),
+    data(
+        "zinterstore",
+        -4,
+        KeySpec::FirstAndCounted,
+        score_aggregation::store,
+    ),
     members("zlexcount", 4),
+    data("zmpop", -4, KeySpec::Counted, multi_pop::zmpop),
     members("zmscore", -3),
     members("zpopmax", -2),
     members("zpopmin", -2),
@@ -377,7 +387,7 @@ pub(super) static ALL: &[CommandSpec] = &[
     members("zrange", -4),
     members("zrangebylex", -4),
     members("zrangebyscore", -4),
-    members("zrank", 3),
+    members("zrank", -3),
     members("zrem", -3),
     members("zremrangebylex", 4),
     members("zremrangebyrank", 4),
@@ -385,14 +395,20 @@ pub(super) static ALL: &[CommandSpec] = &[
     members("zrevrange", -4),
     members("zrevrangebylex", -4),
     members("zrevrangebyscore", -4),
-    members("zrevrank", 3),
+    members("zrevrank", -3),
     data("zscan", -3, KeySpec::First, sets::scan),
     members("zscore", 3),
+    data(
+        "zunionstore",
+        -4,
+        KeySpec::FirstAndCounted,
+        score_aggregation::store,
+    ),
 ];
 
 /// The commands that never modify data: those that read keys, sorted by name, then `ping` and
 /// `time`.
-const READ_ONLY: [&str; 51] = [
+const READ_ONLY: [&str; 52] = [
     "exists",
     "expiretime",
     "get",
@@ -409,6 +425,7 @@ const READ_ONLY: [&str; 51] = [
     "hvals",
     "lindex",
     "llen",
+    "lpos",
     "lrange",
     "mget",
     "pexpiretime",

@@ -511,3 +511,71 @@ fn only_commands_that_use_a_value_request_it() {
         assert!(requests_value(line), "{line}");
     }
 }
+
+/// Returns a fixture in which `keys` were read and are absent.
+fn without(keys: &[&'static str]) -> CommandFixture {
+    let stored: BTreeMap<Bytes, StoredValue> = keys
+        .iter()
+        .map(|key| (Bytes::from(*key), StoredValue::Absent))
+        .collect();
+    CommandFixture {
+        overlay: TxnOverlay::new(NOW_MS, stored.clone()),
+        stored,
+    }
+}
+
+#[test]
+fn elements_are_found_and_inserted_from_either_end() {
+    let numbers =
+        |numbers: &[i64]| Reply::List(numbers.iter().copied().map(Reply::Number).collect());
+    without(&["l"]).expect(&[
+        ("linsert l before a x", Reply::Number(0)),
+        ("rpush l a b c a d", Reply::Number(5)),
+        ("lpos l a rank -1", Reply::Number(3)),
+        ("lpos l a count 0", numbers(&[0, 3])),
+        ("lpos l a count 0 maxlen 3", numbers(&[0])),
+        ("linsert l after b x", Reply::Number(6)),
+        ("linsert l before d y", Reply::Number(7)),
+        ("linsert l before z y", Reply::Number(-1)),
+        (
+            "lrange l 0 -1",
+            Reply::List(["a", "b", "x", "c", "a", "y", "d"].map(text).into()),
+        ),
+    ]);
+}
+
+#[test]
+fn sorted_sets_are_combined_with_weights_and_ranked_with_scores() {
+    let ranked =
+        |rank, score: &str| Reply::List(vec![Reply::Number(rank), Reply::Double(score.into())]);
+    without(&["z", "s", "out"]).expect(&[
+        ("zadd z 1 a 2 b", Reply::Number(2)),
+        ("sadd s b c", Reply::Number(2)),
+        ("zunionstore out 2 z s weights 2 3", Reply::Number(3)),
+        ("zrank out b withscore", ranked(2, "7")),
+        ("zinterstore out 2 z s aggregate min", Reply::Number(1)),
+        ("zrevrank out b withscore", ranked(0, "1")),
+        ("zrank out a withscore", Reply::NullArray),
+    ]);
+}
+
+#[test]
+fn malformed_searches_pops_and_aggregations_change_nothing() {
+    let mut fixture = without(&["a"]);
+    for line in [
+        "lpos a x rank 0",
+        "lpos a x count -1",
+        "lpos a x maxlen",
+        "linsert a beside x y",
+        "lmpop 0 a left",
+        "lmpop 2 a left",
+        "zmpop 1 a min count 0",
+        "zunionstore a 2 a",
+        "zunionstore a 1 a weights x",
+        "zinterstore a 1 a aggregate mean",
+        "zrank a x withscores",
+    ] {
+        assert!(matches!(fixture.run(line), Reply::Error(_)), "{line}");
+    }
+    assert!(!fixture.overlay.has_changes());
+}

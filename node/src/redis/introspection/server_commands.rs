@@ -108,13 +108,13 @@ pub(in crate::redis) fn subcommand_error(
 /// last, step).
 fn describe_command(spec: &commands::CommandSpec) -> Reply {
     let (first, last, step) = match spec.handler {
-        CommandHandler::Data(KeySpec::First, _) => (1, 1, 1),
+        CommandHandler::Data(KeySpec::First | KeySpec::FirstAndCounted, _) => (1, 1, 1),
         CommandHandler::Data(KeySpec::FirstTwo, _) => (1, 2, 1),
         CommandHandler::Data(KeySpec::All, _)
         | CommandHandler::Multi(commands::MultiCommand::Watch) => (1, -1, 1),
         CommandHandler::Data(KeySpec::Pairs, _) => (1, -1, 2),
         CommandHandler::Data(KeySpec::AllButLast, _) => (1, -2, 1),
-        CommandHandler::Data(KeySpec::None, _)
+        CommandHandler::Data(KeySpec::None | KeySpec::Counted, _)
         | CommandHandler::Subscribe(..)
         | CommandHandler::Local(_)
         | CommandHandler::Multi(_)

@@ -12,7 +12,7 @@ use crate::redis::protocol::arguments::{is_keyword, parse_integer};
 use crate::redis::protocol::errors;
 use crate::redis::protocol::reply::Reply;
 
-fn op(action: Action) -> kv::MemberOp {
+pub(super) fn op(action: Action) -> kv::MemberOp {
     kv::MemberOp::new(kv::CollectionType::List, action)
 }
 

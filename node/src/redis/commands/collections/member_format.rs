@@ -12,6 +12,8 @@ pub(in crate::redis) enum MemberFormat {
     Count,
     /// The count, or null if no member was found.
     Rank,
+    /// Like `Rank`, followed by the member's score.
+    RankAndScore,
     /// Whether a member was found.
     Exists,
     /// Like `Exists`, for each operation.
@@ -64,6 +66,9 @@ impl MemberFormat {
             Self::StatusOk => Reply::OK,
             Self::Count => Reply::count(result.count),
             Self::Rank => first.map_or(Reply::Null, |_| Reply::count(result.count)),
+            Self::RankAndScore => first.map_or(Reply::NullArray, |member| {
+                Reply::List(vec![Reply::count(result.count), score(member)])
+            }),
             Self::Exists | Self::EachExists => Reply::flag(first.is_some()),
             Self::Value => first.map_or(Reply::Null, value),
             Self::Score | Self::EachScore => first.map_or(Reply::Null, score),

@@ -6,15 +6,19 @@
 //! | module | responsibility |
 //! |---|---|
 //! | `sets`, `sorted_sets`, `lists` | the commands of each type |
+//! | `list_search`, `multi_pop`, `score_aggregation` | `LPOS` and `LINSERT`; `LMPOP` and `ZMPOP`; `ZUNIONSTORE` and `ZINTERSTORE` |
 //! | `score_ranges` | the arguments of `ZRANGE` and similar commands |
 //! | `member_command` | the parsed form of a command |
 //! | `member_format` | converts results to replies |
 //! | `blocking` | the arguments of blocking pops, and their behavior in a transaction |
 
 mod blocking;
+pub(super) mod list_search;
 pub(super) mod lists;
 mod member_command;
 mod member_format;
+pub(super) mod multi_pop;
+pub(super) mod score_aggregation;
 mod score_ranges;
 pub(super) mod sets;
 mod sorted_sets;

@@ -43,13 +43,7 @@ pub(super) fn parse(
         "zcard" => MemberCommand::new(op(Action::Count), MemberFormat::Count),
         "zscore" => find_each(CollectionType::SortedSet, args, MemberFormat::Score),
         "zmscore" => find_each(CollectionType::SortedSet, args, MemberFormat::EachScore),
-        "zrank" | "zrevrank" => MemberCommand::new(
-            kv::MemberOp {
-                from_back: name == "zrevrank",
-                ..with_members(Action::Rank)
-            },
-            MemberFormat::Rank,
-        ),
+        "zrank" | "zrevrank" => parse_rank(name, args)?,
         "zcount" => counted(Action::Count, BoundKind::Score)?,
         "zlexcount" => counted(Action::Count, BoundKind::Member)?,
         "zremrangebyrank" => counted(Action::RemoveRange, BoundKind::Rank)?,
@@ -82,6 +76,20 @@ pub(super) fn parse(
         }
         _ => return score_ranges::parse_read(name, args),
     }))
+}
+
+fn parse_rank(name: &str, args: CommandArgs<'_>) -> Result<MemberCommand, Reply> {
+    let format = match args.tail(3) {
+        [] => MemberFormat::Rank,
+        [option] if is_keyword(option, "WITHSCORE") => MemberFormat::RankAndScore,
+        [_] => return Err(errors::syntax()),
+        _ => return Err(errors::arity(name)),
+    };
+    let rank = kv::MemberOp {
+        from_back: name == "zrevrank",
+        ..op(Action::Rank).with_values([args.at(2).clone()])
+    };
+    Ok(MemberCommand::new(rank, format))
 }
 
 fn parse_members(scores_and_members: &[Bytes]) -> Result<Vec<kv::Member>, Reply> {
