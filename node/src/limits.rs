@@ -189,6 +189,10 @@ pub(crate) const REDIS_KEY_LATCHES: usize = 4096;
 pub(crate) const REDIS_POP_POLL_INTERVAL_MIN: Duration = Duration::from_millis(2);
 pub(crate) const REDIS_POP_POLL_INTERVAL_MAX: Duration = Duration::from_millis(50);
 
+/// How long a blocked Redis client keeps waiting while its pops fail without effect. It outlasts an
+/// election, and most workers exit at the first error.
+pub(crate) const REDIS_POP_OUTAGE_MAX: Duration = Duration::from_secs(10);
+
 /// The interval at which a blocked Redis client checks its keys with a linearizable read.
 pub(crate) const REDIS_POP_RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 

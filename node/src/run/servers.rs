@@ -42,11 +42,17 @@ pub(super) struct ServerHandles {
     pub(super) status: StatusProvider,
     pub(super) clients: JoinHandle<()>,
     others: Vec<JoinHandle<()>>,
+    stop_redis: watch::Sender<bool>,
     stop_clients: watch::Sender<bool>,
     stop_others: watch::Sender<bool>,
 }
 
 impl ServerHandles {
+    /// Closes each Redis connection once the commands that it has sent have their replies.
+    pub(super) fn stop_redis(&self) {
+        self.stop_redis.send_replace(true);
+    }
+
     /// Stops accepting client connections. The client server exits once its open streams have
     /// closed.
     pub(super) fn stop_clients(&self) {
@@ -67,6 +73,7 @@ pub(super) async fn start(
     node: &RunningNode,
     listeners: BoundListeners,
 ) -> Result<ServerHandles, RunError> {
+    let (stop_redis, redis_stop) = watch::channel(false);
     let (stop_clients, clients_stop) = watch::channel(false);
     let (stop_others, others_stop) = watch::channel(false);
     let access = access_layer(config, node);
@@ -75,7 +82,7 @@ pub(super) async fn start(
         .as_ref()
         .map(|_| ConsoleSessions::from_config(config));
     let admin = admin_service(config, node, &access, sessions.clone());
-    let redis = redis_server(config, node, &access, listeners.redis, clients_stop.clone())?;
+    let redis = redis_server(config, node, &access, listeners.redis, redis_stop)?;
     let scraper = Arc::new(Scraper {
         calls: Arc::clone(&node.calls),
         engine: Arc::clone(&node.engine),
@@ -127,6 +134,7 @@ pub(super) async fn start(
         status,
         clients,
         others,
+        stop_redis,
         stop_clients,
         stop_others,
     })
@@ -154,6 +162,7 @@ fn kv_service(node: &RunningNode) -> KvService {
         calls: Arc::clone(&node.calls),
         engine: StorageHandle(Arc::clone(&node.engine)),
         remote_shards: Arc::default(),
+        serves_while_draining: false,
     }
 }
 
@@ -214,7 +223,10 @@ fn redis_server(
         action: "get random bytes",
         detail: error.to_string(),
     })?;
-    let service = kv_service(node);
+    let service = KvService {
+        serves_while_draining: true,
+        ..kv_service(node)
+    };
     let redis = RedisFrontend::new(
         service,
         access.directory.clone(),

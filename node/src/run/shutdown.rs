@@ -82,6 +82,7 @@ pub(super) async fn shut_down(
         set_health(&servers.health, &[LIVE], ServingStatus::NotServing).await;
     }
     shared.start_draining();
+    servers.stop_redis();
     node.calls.publish_condition();
     let started = Instant::now();
     let drain_timeout = match &ended {

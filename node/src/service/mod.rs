@@ -64,6 +64,9 @@ pub(crate) struct KvService {
     /// The storage engine, from which watches read changed keys directly.
     pub(crate) engine: StorageHandle,
     pub(crate) remote_shards: Arc<RemoteShardPollers>,
+    /// Whether requests are still served during a shutdown. A Redis client cannot retry at another node,
+    /// so its command is finished, and then its connection is closed.
+    pub(crate) serves_while_draining: bool,
 }
 
 /// Implements the services of `admin.v1`.

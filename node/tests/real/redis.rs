@@ -180,7 +180,8 @@ async fn every_applied_command_gets_its_reply_during_shutdown() {
     let (sender, sums) = std::sync::mpsc::channel();
     let reader = std::thread::spawn(move || {
         let replies = std::iter::from_fn(|| client.reply());
-        for sum in replies.filter(|reply| reply.starts_with(':')) {
+        for sum in replies {
+            assert!(sum.starts_with(':'), "{sum}");
             sender.send(sum).unwrap();
         }
     });

@@ -11,7 +11,7 @@ use crate::service::ShardOp;
 /// The minimum delay between two attempts.
 const RETRY_DELAY_MIN: Duration = Duration::from_millis(10);
 
-/// The error reason of a node that is shutting down. A retry at this node cannot succeed.
+/// The error reason of a node whose disk has stalled. A retry at this node is unlikely to succeed.
 const DRAINING: &str = "DRAINING";
 
 /// The failed attempts of one operation.

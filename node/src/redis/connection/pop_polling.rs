@@ -7,6 +7,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::join_all;
@@ -16,7 +17,8 @@ use tokio::time::{Instant, sleep};
 use super::blocked_pop::BlockedPop;
 use super::session::RedisSession;
 use crate::limits::{
-    REDIS_POP_POLL_INTERVAL_MAX, REDIS_POP_POLL_INTERVAL_MIN, REDIS_POP_RECHECK_INTERVAL,
+    REDIS_POP_OUTAGE_MAX, REDIS_POP_POLL_INTERVAL_MAX, REDIS_POP_POLL_INTERVAL_MIN,
+    REDIS_POP_RECHECK_INTERVAL,
 };
 use crate::redis::backend::wait::LastWrite;
 use crate::redis::commands::failure_reply;
@@ -33,11 +35,28 @@ impl Drop for BlockedCount<'_> {
 }
 
 impl RedisSession {
-    /// Pops from the first key that has an element. Returns `None` if all are empty.
+    /// Pops from the first key that has an element. Returns `None` if the client should keep waiting,
+    /// because all are empty or a shard is electing a leader.
     pub(super) async fn try_pop(
         &mut self,
         blocked: &mut BlockedPop,
     ) -> Result<Option<Reply>, Reply> {
+        let started = Instant::now();
+        let result = self.pop_first(blocked).await;
+        if !result.as_ref().is_err_and(errors::is_transient) {
+            self.pop_failure_time = Duration::ZERO;
+            return result;
+        }
+
+        self.pop_failure_time += started.elapsed().max(REDIS_POP_POLL_INTERVAL_MAX);
+        if self.pop_failure_time >= REDIS_POP_OUTAGE_MAX {
+            return result;
+        }
+        sleep(REDIS_POP_POLL_INTERVAL_MAX).await;
+        Ok(None)
+    }
+
+    async fn pop_first(&mut self, blocked: &mut BlockedPop) -> Result<Option<Reply>, Reply> {
         let command = &blocked.command;
         // A pop decides for itself whether the first key is empty, which saves a round trip between zones.
         let first = command.keys.get(..1).unwrap_or_default();

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use bytes::Bytes;
 use meridian_core::limits::VALUE_SIZE_BYTES_MAX;
@@ -59,6 +60,9 @@ pub(in crate::redis) struct RedisSession {
     pub(super) has_quit: bool,
     /// A blocking pop that has been dispatched. The connection runs it, because it must notice a disconnect.
     pub(super) blocked: Option<BlockedPop>,
+    /// The time for which blocking pops have been failing. It spans commands, so that a client whose pops
+    /// have a short timeout also learns of an outage.
+    pub(super) pop_failure_time: Duration,
 }
 
 impl RedisSession {
@@ -81,6 +85,7 @@ impl RedisSession {
             average_value_bytes: REDIS_REPLIES_BYTES_MAX / 2,
             has_quit: false,
             blocked: None,
+            pop_failure_time: Duration::ZERO,
         }
     }
 

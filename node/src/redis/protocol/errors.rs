@@ -78,6 +78,15 @@ pub(in crate::redis) fn partly_deleted(error: Reply) -> Reply {
     error
 }
 
+/// Returns whether `error` means that the command had no effect, and may succeed later.
+pub(in crate::redis) fn is_transient(error: &Reply) -> bool {
+    has_code(error, "UNAVAILABLE") || has_code(error, "CONTENDED")
+}
+
+pub(in crate::redis) fn has_code(error: &Reply, code: &str) -> bool {
+    matches!(error, Reply::Error(message) if message.split(' ').next() == Some(code))
+}
+
 pub(in crate::redis) fn not_logged_in() -> Reply {
     Reply::error("NOAUTH Authentication required.")
 }

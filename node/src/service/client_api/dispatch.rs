@@ -96,7 +96,7 @@ impl KvService {
     /// removal from the cluster.
     pub(crate) fn admit(&self) -> Result<(), ApiError> {
         let shared = &self.calls.shared;
-        if shared.is_draining() {
+        if shared.is_draining() && !self.serves_while_draining {
             return Err(ApiError::draining());
         }
         if shared.disk_latency.is_stalled() {
