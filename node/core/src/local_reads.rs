@@ -5,7 +5,7 @@
 //! transaction locks its keys, its data is damaged, or its result depends on the clock. The nodes'
 //! clocks differ slightly, so a key could otherwise expire in one zone and reappear in another.
 
-use crate::api::request::{Query, Read, Request};
+use crate::api::request::{Query, Read, ReadLevel, Request};
 use crate::api::request_origin::RequestOrigin;
 use crate::core::Core;
 use crate::error::Error;
@@ -13,6 +13,7 @@ use crate::ids::{GroupId, RequestId};
 use crate::limits::EXPIRY_MARGIN_MS;
 use crate::reads::serve_at;
 use crate::store::record_cache::CachedReader;
+use crate::tracker::RoutedRequest;
 use crate::tracker::wait_reason::WaitReason;
 use crate::transactions::views::blocking_transactions;
 
@@ -51,6 +52,25 @@ impl Core {
             self.fall_back_to_leader(id, ticket);
         }
         at_leader
+    }
+
+    /// Serves an eventual read from this complete replica. A tentative one becomes linearizable if its commit
+    /// would fail on a lock, or would not notice that the clocks differ.
+    pub(crate) fn start_eventual_read(&mut self, routed: RoutedRequest, mut read: Read) {
+        if read.is_tentative() && !self.can_serve_tentatively(routed.group, &read) {
+            read.level = ReadLevel::Linearizable;
+            self.dispatch(routed, read.into());
+        } else {
+            self.read_local_replica(&routed, read);
+        }
+    }
+
+    fn can_serve_tentatively(&mut self, id: GroupId, read: &Read) -> bool {
+        let led = self.groups.group(id).filter(|group| group.is_leader());
+        match led.and_then(|group| group.shard()) {
+            Some(shard) => blocking_transactions(shard.locks(), &read.query).is_empty(),
+            None => self.can_serve_as_follower(id, read),
+        }
     }
 
     fn can_serve_as_follower(&mut self, id: GroupId, read: &Read) -> bool {

@@ -9,6 +9,7 @@ use meridian_core::api::request::{
     Query, Read, ReadLevel, Request, ShardRequest, Write, WriteKind,
 };
 use meridian_core::api::write::WriteIntent;
+use meridian_core::catalog::Mode;
 use meridian_core::catalog::users::Permission;
 use meridian_core::ids::ShardId;
 use meridian_core::limits::{KEY_SIZE_BYTES_MAX, VALUE_SIZE_BYTES_MAX};
@@ -108,7 +109,10 @@ impl RequestScope<'_> {
     fn level_for_get(&self, get: &kv::Get, shard: ShardId) -> Result<ReadLevel, ApiError> {
         if get.view.is_empty() {
             let level = self.resolve_read_level(get.level, get.stamped)?;
-            check_stamped(get.stamped, level)?;
+            // Stamps are log indexes, so those of any replica can be compared at the leader.
+            let is_tentative =
+                level == ReadLevel::Eventual && self.keyspace.policy.mode == Mode::Sync;
+            check_stamped(get.stamped && !is_tentative, level)?;
             // Two zones would be all that have the data, so the read would fail while one is down. A
             // linearizable read returns every acknowledged write too.
             let needs_both_sites =

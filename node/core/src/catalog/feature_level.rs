@@ -169,6 +169,12 @@ impl FeatureLevel {
     /// A node can ask a shard's leader whether it accepts writes. Same level as `CATALOG_SECTIONS`.
     pub const WRITE_CHECKS: Self = Self::CATALOG_SECTIONS;
 
+    /// A stamped read can be eventual. Same level as `CATALOG_SECTIONS`.
+    pub const TENTATIVE_READS: Self = Self::CATALOG_SECTIONS;
+
+    /// Nodes forward contended Redis transactions to each other. Same level as `CATALOG_SECTIONS`.
+    pub const REDIS_FORWARDING: Self = Self::CATALOG_SECTIONS;
+
     /// The newest level that this release supports.
     pub const NEWEST: Self = Self::CATALOG_SECTIONS;
 

@@ -172,7 +172,7 @@ impl Core {
             }
             let is_complete = local.is_some_and(Group::is_complete);
             if read.level == ReadLevel::Eventual && is_complete {
-                self.read_local_replica(&routed, read.clone());
+                self.start_eventual_read(routed, read.clone());
                 return;
             }
             let can_serve = |group: &Group| {

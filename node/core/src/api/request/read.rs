@@ -37,7 +37,21 @@ impl Read {
                 self.query,
                 Query::Scan { .. } | Query::Range { .. } | Query::Validate { .. }
             );
-        self.level == ReadLevel::Linearizable && reads_keys
+        self.level == ReadLevel::Linearizable && reads_keys || self.is_tentative()
+    }
+
+    /// Returns whether this read may be stale, because a transaction will compare its stamp.
+    pub(crate) fn is_tentative(&self) -> bool {
+        let is_stamped = matches!(
+            self.query,
+            Query::StampedGet { .. }
+                | Query::Metadata { .. }
+                | Query::Fields {
+                    is_stamped: true,
+                    ..
+                }
+        );
+        self.level == ReadLevel::Eventual && is_stamped
     }
 }
 
