@@ -179,10 +179,26 @@ pub(crate) const REDIS_CURSORS_MAX: usize = 4096;
 /// Maximum total size of the keys in one reply to `KEYS`.
 pub(crate) const REDIS_KEYS_BYTES_MAX: usize = 16 << 20;
 
-/// Number of latches (in-memory locks) that serialize read-modify-write Redis commands on the same
-/// key, and therefore the maximum number of such commands that run concurrently. Keys are assigned
-/// to latches by hash.
-pub(crate) const REDIS_KEY_LATCHES: usize = 4096;
+/// How long the transactions on a Redis key go to one node after they last met there. It outlasts the
+/// pauses of a busy client, and a mark that has ended costs one conflict.
+pub(crate) const REDIS_HOT_KEY_TIME: Duration = Duration::from_secs(2);
+
+/// Maximum number of Redis keys that a node remembers as contended, and of those that one command adds.
+/// Without a mark, a transaction is forwarded only after a conflict of its own.
+pub(crate) const REDIS_HOT_KEYS_MAX: usize = 16_384;
+pub(crate) const REDIS_HOT_KEYS_PER_STEP_MAX: usize = 16;
+
+/// Maximum number of times that a Redis transaction is forwarded: to a replica, which knows the leader, and
+/// to that leader.
+pub(crate) const REDIS_FORWARD_HOPS_MAX: u32 = 2;
+
+/// Maximum size of the response to a call between nodes. The replies of a forwarded Redis transaction fit.
+pub(crate) const PEER_RESPONSE_BYTES_MAX: usize =
+    LINK_MESSAGE_BYTES_MAX + 2 * REDIS_SCRIPT_MEMORY_MAX;
+
+/// Maximum size of a forwarded Redis transaction. A larger one runs on the client's node, because these
+/// calls bypass the pacing of the links between zones.
+pub(crate) const REDIS_FORWARD_BYTES_MAX: usize = 256 << 10;
 
 /// The first and the longest interval at which a blocked Redis client, such as one in `BRPOP`, polls a
 /// replica in its zone. The longest bounds the delay of a job that arrives in an idle queue.
@@ -196,9 +212,9 @@ pub(crate) const REDIS_POP_OUTAGE_MAX: Duration = Duration::from_secs(10);
 /// The interval at which a blocked Redis client checks its keys with a linearizable read.
 pub(crate) const REDIS_POP_RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Maximum number of queued scripts on the same keys that are batched into one transaction. Each of
-/// them may use its full time limit.
-pub(crate) const REDIS_SCRIPT_BATCH_MAX: usize = 63;
+/// Maximum number of queued Redis transactions that join the batch of another. The scripts of a batch
+/// share one time limit.
+pub(crate) const REDIS_BATCH_FOLLOWERS_MAX: usize = 63;
 
 /// Maximum number of Lua scripts that run concurrently, each on its own thread. It is high enough
 /// that one looping script does not block the others, and low enough to leave most of the CPU time

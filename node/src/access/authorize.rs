@@ -11,8 +11,10 @@ use std::sync::{Arc, LazyLock};
 
 use meridian_core::catalog::users::{GrantScope, Permission, Users, built_in_grants};
 use meridian_core::catalog::{Catalog, Keyspace};
+use serde::{Deserialize, Serialize};
 
 use super::denials::DenialRecorder;
+use super::principal::UserDirectory;
 use crate::convert::ApiError;
 
 /// Proof that the caller has the permissions that a request needs.
@@ -75,7 +77,7 @@ impl ProtectedResource<'_> {
 
 /// A set of permissions on the whole cluster, one keyspace or one key prefix, with the role that
 /// grants them.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RolePermissions {
     /// The name of the role. Empty if the permissions come from the certificate, or if
     /// authentication is not required.
@@ -124,6 +126,24 @@ impl Permissions {
             ..Permissions::default()
         });
         &ALL
+    }
+
+    /// Encodes the permissions on keys, for a node that runs a request on the caller's behalf.
+    pub(crate) fn encode(&self) -> postcard::Result<Vec<u8>> {
+        postcard::to_stdvec(&(&self.caller, &self.grants, &self.roles, &self.denial_reason))
+    }
+
+    /// Decodes the result of [`Self::encode`]. Denials are recorded in `directory`.
+    pub(crate) fn decode(bytes: &[u8], directory: &UserDirectory) -> postcard::Result<Self> {
+        let (caller, grants, roles, denial_reason) = postcard::from_bytes(bytes)?;
+        Ok(Self {
+            caller,
+            grants,
+            roles,
+            denial_reason,
+            denials: Some(Arc::clone(&directory.denials)),
+            ..Self::default()
+        })
     }
 
     /// Collects the permissions that `roles` grant.

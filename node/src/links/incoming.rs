@@ -12,9 +12,10 @@ use meridian_proto::peer::v1::peer_server::Peer;
 use meridian_proto::peer::v1::{
     Batch, Delivered, Frame, HistoryRequest, HistoryResponse, JoinRequest, JoinResponse,
     LookRequest, LookResponse, PageHashesRequest, PageHashesResponse, RebuildRequest,
-    ReplicasRequest, ReplicasResponse, ScriptsRequest, ScriptsResponse, SpaceRequest,
-    SpaceResponse, StoredValueRequest, StoredValueResponse, SubscribedRequest, SubscribedResponse,
-    UsersRequest, UsersResponse, Welcome,
+    RedisTransactionRequest, RedisTransactionResponse, ReplicasRequest, ReplicasResponse,
+    ScriptsRequest, ScriptsResponse, SpaceRequest, SpaceResponse, StoredValueRequest,
+    StoredValueResponse, SubscribedRequest, SubscribedResponse, UsersRequest, UsersResponse,
+    Welcome,
 };
 use meridian_storage::Engine;
 use prost::Message as _;
@@ -36,6 +37,7 @@ use super::handshake::{
 };
 use super::log_limiter::LogLimiter;
 use super::peer_address::PeerAddress;
+use super::peer_rpc::RedisHandler;
 use super::peer_status::StatusProvider;
 use crate::access::Caller;
 use crate::clock::PeerClockReport;
@@ -64,6 +66,7 @@ pub(crate) struct PeerService {
     pub(crate) framed: Arc<UnclaimedConnections>,
     rejection_log: Arc<LogLimiter>,
     status_provider: StatusProvider,
+    redis: RedisHandler,
     page_reader: PageReader,
 }
 
@@ -80,7 +83,7 @@ impl PeerService {
         shared: Arc<NodeState>,
         cores: Arc<Cores>,
         links: Arc<Links>,
-        status_provider: StatusProvider,
+        (status_provider, redis): (StatusProvider, RedisHandler),
         engine: Arc<dyn Engine>,
     ) -> Self {
         Self {
@@ -88,6 +91,7 @@ impl PeerService {
             cores,
             links,
             status_provider,
+            redis,
             page_reader: PageReader(engine),
             framed: Arc::default(),
             rejection_log: Arc::default(),
@@ -449,6 +453,15 @@ impl Peer for PeerService {
                 Err(Status::internal(error.to_string()))
             }
         }
+    }
+
+    async fn redis_transaction(
+        &self,
+        request: Request<RedisTransactionRequest>,
+    ) -> Result<Response<RedisTransactionResponse>, Status> {
+        let response = (self.redis.0)(request.into_inner()).await;
+        let interrupted = || Status::internal("the Redis transaction was interrupted");
+        response.map(Response::new).ok_or_else(interrupted)
     }
 
     async fn history(

@@ -65,6 +65,7 @@ use peer_versions::PeerVersions;
 pub(crate) use connect::connect_to;
 pub(crate) use incoming::PeerService;
 pub(crate) use join::join_response;
+pub(crate) use peer_rpc::{CallFailure, PeerRpcClient, RedisHandler};
 pub(crate) use peer_status::{PeerStatusSample, StatusProvider};
 
 /// The load on this node's busiest data link to one zone.

@@ -2,22 +2,47 @@
 //! calls as they do to link messages.
 
 use std::collections::BTreeMap;
-use std::sync::{MutexGuard, PoisonError};
+use std::error::Error;
+use std::fmt;
+use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 use meridian_core::ids::NodeId;
 use meridian_proto::peer::v1::peer_client::PeerClient;
+use meridian_proto::peer::v1::{RedisTransactionRequest, RedisTransactionResponse};
 use tokio::time::{sleep, timeout};
 use tonic::transport::Channel;
-use tonic::{Response, Status};
+use tonic::{ConnectError, Response, Status};
 
 use super::Links;
 use super::connect::connect;
 use super::peer_address::PeerAddress;
-use crate::limits::LINK_MESSAGE_BYTES_MAX;
+use crate::limits::PEER_RESPONSE_BYTES_MAX;
 
 pub(crate) type PeerRpcClient = PeerClient<Channel>;
+
+/// Why a call has no response.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum CallFailure {
+    NotSent,
+    /// The peer may have handled the call.
+    Lost,
+}
+
+/// A callback that runs a forwarded Redis transaction. It returns `None` if the outcome is unknown.
+#[derive(Clone)]
+pub(crate) struct RedisHandler(pub(crate) Arc<RedisCallback>);
+
+type RedisCallback = dyn Fn(RedisTransactionRequest) -> BoxFuture<'static, Option<RedisTransactionResponse>>
+    + Send
+    + Sync;
+
+impl fmt::Debug for RedisHandler {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("RedisHandler")
+    }
+}
 
 impl Links {
     /// Calls every connected and reachable peer concurrently, and returns the responses that arrive
@@ -58,20 +83,49 @@ impl Links {
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        let address = self.address_of(node)?;
+        self.try_call_peer(node, rpc).await.ok()
+    }
+
+    /// Like [`Self::call_peer`], but tells whether a call that failed may have reached the peer.
+    pub(crate) async fn try_call_peer<T, F>(
+        &self,
+        node: NodeId,
+        rpc: impl FnOnce(PeerRpcClient) -> F,
+    ) -> Result<T, CallFailure>
+    where
+        F: Future<Output = Result<Response<T>, Status>>,
+    {
+        let address = self.address_of(node).ok_or(CallFailure::NotSent)?;
         let outbound = self.faults.rule(self.shared.zone, address.zone);
         let inbound = self.faults.rule(address.zone, self.shared.zone);
         if outbound.blocked || inbound.blocked {
-            return None;
+            return Err(CallFailure::NotSent);
         }
+
         sleep(outbound.delay).await;
-        let peer = PeerClient::new(self.channel_to(node, &address).await?);
-        let response = rpc(peer.max_decoding_message_size(LINK_MESSAGE_BYTES_MAX)).await;
+        let channel = self.channel_to(node, &address).await;
+        let peer = PeerClient::new(channel.ok_or(CallFailure::NotSent)?);
+        let response = rpc(peer.max_decoding_message_size(PEER_RESPONSE_BYTES_MAX)).await;
         sleep(inbound.delay).await;
-        if response.is_err() {
+
+        response.map(Response::into_inner).map_err(|status| {
             self.lock_rpc_channels().remove(&node);
-        }
-        response.ok().map(Response::into_inner)
+            let mut causes = std::iter::successors(status.source(), |cause| Error::source(*cause));
+            if causes.any(<dyn Error>::is::<ConnectError>) {
+                CallFailure::NotSent
+            } else {
+                CallFailure::Lost
+            }
+        })
+    }
+
+    /// Returns whether `node` is connected and has missed no heartbeat.
+    pub(crate) fn is_responsive(&self, node: NodeId) -> bool {
+        let outgoing = self.outgoing.read().unwrap_or_else(PoisonError::into_inner);
+        let reachability = &self.shared.reachability;
+        outgoing.get(&node).is_some_and(|link| link.is_connected())
+            && !reachability.is_overdue(node)
+            && reachability.unreachable_for(node, None).is_none()
     }
 
     async fn channel_to(&self, node: NodeId, address: &PeerAddress) -> Option<Channel> {

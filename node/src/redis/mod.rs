@@ -50,8 +50,8 @@ use introspection::key_count_cache::KeyCountCache;
 use introspection::unique_timestamps::UniqueTimestamps;
 use meridian_core::catalog::Mode;
 use scripts::ScriptEngine;
-use transactions::key_latches::KeyLatches;
-use transactions::script_batching::ScriptBatcher;
+use transactions::batch::BatchQueue;
+use transactions::hot_keys::HotKeys;
 
 /// The state that all Redis connections of this node share.
 pub(crate) struct RedisFrontend {
@@ -63,9 +63,9 @@ pub(crate) struct RedisFrontend {
     cursors: ScanCursors,
     scripts: ScriptEngine,
     times: UniqueTimestamps,
-    latches: KeyLatches,
+    hot_keys: HotKeys,
     pop_queues: connection::blocked_pop::PopQueues,
-    script_batcher: Arc<ScriptBatcher>,
+    batch_queue: Arc<BatchQueue>,
     next_client_id: AtomicU64,
     open_connections: AtomicUsize,
     commands_processed: AtomicUsize,
@@ -106,9 +106,9 @@ impl RedisFrontend {
             cursors: ScanCursors::new(entropy),
             scripts: ScriptEngine::default(),
             times: UniqueTimestamps::default(),
-            latches: KeyLatches::new(),
+            hot_keys: HotKeys::default(),
             pop_queues: connection::blocked_pop::PopQueues::default(),
-            script_batcher: Arc::default(),
+            batch_queue: Arc::default(),
             next_client_id: AtomicU64::new(1),
             open_connections: AtomicUsize::new(0),
             fixed_timeout,

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::{FutureExt as _, OptionFuture, join};
 use meridian_proto::admin::v1::admin_server::AdminServer;
 use meridian_proto::admin::v1::backups_server::BackupsServer;
 use meridian_proto::admin::v1::diagnostics_server::DiagnosticsServer;
@@ -28,7 +29,7 @@ use crate::config::NodeConfig;
 use crate::connections::{LimitedListener, reject_if_over_limit, serve, wait_for_shutdown};
 use crate::console::{self, Console, ConsoleSessions};
 use crate::limits::{LINK_MESSAGE_BYTES_MAX, REQUEST_BYTES_MAX, RESPONSE_BYTES_MAX, WINDOW_BYTES};
-use crate::links::{PeerService, StatusProvider};
+use crate::links::{PeerService, RedisHandler, StatusProvider};
 use crate::metrics::{self, Scraper};
 use crate::redis::RedisFrontend;
 use crate::service::diagnostics::DiagnosticsService;
@@ -82,7 +83,7 @@ pub(super) async fn start(
         .as_ref()
         .map(|_| ConsoleSessions::from_config(config));
     let admin = admin_service(config, node, &access, sessions.clone());
-    let redis = redis_server(config, node, &access, listeners.redis, redis_stop)?;
+    let redis = redis_frontend(config, node, &access)?;
     let scraper = Arc::new(Scraper {
         calls: Arc::clone(&node.calls),
         engine: Arc::clone(&node.engine),
@@ -90,19 +91,14 @@ pub(super) async fn start(
     });
     let (health, services) = client_services(config, node, &admin, &scraper);
     let clients = client_server(&access, listeners.clients, services.clone(), clients_stop)?;
-    let clients = tokio::spawn(async move {
-        tokio::join!(clients, redis);
-    });
+    let status = admin.status_provider();
+    let handlers = (status.clone(), redis.forward_handler());
+    let redis = listeners.redis.map(|port| redis.serve(port, redis_stop));
+    let clients = tokio::spawn(join(clients, OptionFuture::from(redis)).map(drop));
     set_health(&health, &READY_SERVICES, ServingStatus::NotServing).await;
     set_health(&health, &[LIVE], ServingStatus::Serving).await;
-    let status = admin.status_provider();
-    let peers = peer_server(
-        node,
-        &access,
-        listeners.peers,
-        status.clone(),
-        others_stop.clone(),
-    );
+    let stop = others_stop.clone();
+    let peers = peer_server(node, &access, listeners.peers, handlers, stop);
     let shared = Arc::clone(&node.calls.shared);
     let pubsub_task = tokio::spawn(async move { shared.pubsub.deliver_inbox().await });
     let mut others = vec![peers, pubsub_task];
@@ -209,15 +205,12 @@ fn client_server(
     Ok(serve(listener, services, None, shutdown))
 }
 
-/// Returns a future that serves the Redis protocol, or that completes immediately if no Redis
-/// listener is configured.
-fn redis_server(
+/// Builds the Redis front end. A node without a Redis port needs it too, for forwarded transactions.
+fn redis_frontend(
     config: &NodeConfig,
     node: &RunningNode,
     access: &AccessLayer,
-    listener: Option<LimitedListener>,
-    shutdown: watch::Receiver<bool>,
-) -> Result<impl Future<Output = ()> + Send + use<>, RunError> {
+) -> Result<Arc<RedisFrontend>, RunError> {
     let mut entropy = [0; 8];
     getrandom::fill(&mut entropy).map_err(|error| RunError::System {
         action: "get random bytes",
@@ -227,26 +220,21 @@ fn redis_server(
         serves_while_draining: true,
         ..kv_service(node)
     };
-    let redis = RedisFrontend::new(
+    Ok(RedisFrontend::new(
         service,
         access.directory.clone(),
         Arc::clone(&access.passwords),
         config.redis_databases.clone(),
         config.redis_retry_timeout,
         u64::from_be_bytes(entropy),
-    );
-    Ok(async move {
-        if let Some(listener) = listener {
-            redis.serve(listener, shutdown).await;
-        }
-    })
+    ))
 }
 
 fn peer_server(
     node: &RunningNode,
     access: &AccessLayer,
     listener: LimitedListener,
-    status: StatusProvider,
+    handlers: (StatusProvider, RedisHandler),
     shutdown: watch::Receiver<bool>,
 ) -> JoinHandle<()> {
     let calls = &node.calls;
@@ -255,7 +243,7 @@ fn peer_server(
         shared,
         cores,
         Arc::clone(&calls.links),
-        status,
+        handlers,
         Arc::clone(&node.engine),
     );
     let framed = Arc::clone(&links.framed);

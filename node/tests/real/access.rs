@@ -69,7 +69,7 @@ const ROWS: &[(&str, &str, &str)] = &[
     ),
     (
         "peer.v1.Peer",
-        "Link DataLink Join Users Look Subscribed History Scripts PageHashes Replicas Rebuild StoredValue Space",
+        "Link DataLink Join Users Look Subscribed History Scripts PageHashes Replicas Rebuild StoredValue Space RedisTransaction",
         NODES,
     ),
     ("grpc.health.v1.Health", "Check List Watch", ALL),

@@ -70,6 +70,8 @@ mod rebuilds;
 #[cfg(test)]
 mod redis;
 #[cfg(test)]
+mod redis_contention;
+#[cfg(test)]
 mod redis_guarantees;
 #[cfg(test)]
 mod redis_limits;

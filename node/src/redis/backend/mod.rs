@@ -96,6 +96,15 @@ impl<'a> KeyspaceClient<'a> {
         self.service.calls.shared.catalog().level >= level
     }
 
+    /// Returns whether a transaction can read from this zone's replica, and validate that at its commit.
+    pub(super) fn has_tentative_reads(&self) -> bool {
+        self.service.is_sync(self.keyspace) && self.has_feature_level(FeatureLevel::TENTATIVE_READS)
+    }
+
+    pub(super) const fn timeout(&self) -> Duration {
+        self.timeout
+    }
+
     pub(super) fn time_left(&self) -> Duration {
         self.deadline.saturating_duration_since(Instant::now())
     }

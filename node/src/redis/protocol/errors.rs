@@ -83,7 +83,12 @@ pub(in crate::redis) fn is_transient(error: &Reply) -> bool {
     has_code(error, "UNAVAILABLE") || has_code(error, "CONTENDED")
 }
 
-pub(in crate::redis) fn has_code(error: &Reply, code: &str) -> bool {
+/// Returns whether `error` means that the command had no effect because of its own keys or values.
+pub(in crate::redis) fn is_rejection(error: &Reply) -> bool {
+    !is_transient(error) && !has_code(error, "UNKNOWN")
+}
+
+fn has_code(error: &Reply, code: &str) -> bool {
     matches!(error, Reply::Error(message) if message.split(' ').next() == Some(code))
 }
 

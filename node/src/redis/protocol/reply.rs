@@ -48,6 +48,8 @@ pub(in crate::redis) enum Reply {
     BigNumber(String),
     /// A verbatim string, which begins with its format: three letters and a colon.
     Verbatim(Bytes),
+    /// A reply that another node has encoded for the client's protocol version.
+    Encoded(Bytes),
 }
 
 impl Reply {
@@ -67,6 +69,13 @@ impl Reply {
 
     pub(in crate::redis) fn flag(value: bool) -> Self {
         Self::Number(i64::from(value))
+    }
+
+    pub(in crate::redis) fn to_bytes(&self, protocol: RespVersion) -> Bytes {
+        let mut out = OutputBuffer::default();
+        self.encode(protocol, &mut out);
+        let chunks: Vec<Bytes> = std::iter::from_fn(|| out.pop_chunk()).collect();
+        chunks.concat().into()
     }
 
     pub(in crate::redis) fn encode(&self, protocol: RespVersion, out: &mut OutputBuffer) {
@@ -90,6 +99,7 @@ impl Reply {
             Self::Double(text) | Self::BigNumber(text) => {
                 write_bulk(out, '$', &text.clone().into());
             }
+            Self::Encoded(bytes) => out.push_shared(bytes),
             Self::Verbatim(text) if is_resp3 => write_bulk(out, '=', text),
             Self::Verbatim(text) => write_bulk(out, '$', &text.slice(text.len().min(4)..)),
             Self::Pairs(replies) if is_resp3 => write_aggregate(out, protocol, '%', 2, replies),

@@ -16,5 +16,5 @@ mod permissions;
 mod publisher;
 mod subscriptions;
 
-pub(super) use publisher::Publisher;
+pub(super) use publisher::{Publisher, send_messages};
 pub(super) use subscriptions::SessionSubscriptions;

@@ -81,17 +81,22 @@ impl Publisher {
         self.bytes
     }
 
-    /// Sends the buffered messages to the peers and to the local subscribers. Waits at most
-    /// `timeout` in total for congested links.
-    pub(in crate::redis) async fn send(self, timeout: Duration) {
-        let (calls, deadline) = (&self.service.calls, Instant::now() + timeout);
-        for message in &self.messages {
-            while calls.links.is_pubsub_congested() && Instant::now() < deadline {
-                sleep(CONGESTION_POLL_INTERVAL).await;
-            }
-            calls.links.publish(message);
-            calls.shared.pubsub.subscriptions().deliver(message);
-            tokio::task::consume_budget().await;
+    /// Removes and returns the buffered messages. They still count toward [`Self::size_bytes`].
+    pub(in crate::redis) fn take_messages(&mut self) -> Vec<Published> {
+        std::mem::take(&mut self.messages)
+    }
+}
+
+/// Sends `messages` to the peers and to the local subscribers. Waits for congested links until the deadline
+/// of `backend`.
+pub(in crate::redis) async fn send_messages(backend: &KeyspaceClient<'_>, messages: &[Published]) {
+    let (calls, deadline) = (&backend.service.calls, Instant::now() + backend.time_left());
+    for message in messages {
+        while calls.links.is_pubsub_congested() && Instant::now() < deadline {
+            sleep(CONGESTION_POLL_INTERVAL).await;
         }
+        calls.links.publish(message);
+        calls.shared.pubsub.subscriptions().deliver(message);
+        tokio::task::consume_budget().await;
     }
 }

@@ -15,7 +15,7 @@ use crate::redis::protocol::arguments::{is_keyword, parse_integer};
 use crate::redis::protocol::errors;
 use crate::redis::protocol::reply::Reply;
 use crate::redis::transactions::steps::TxnStep;
-use crate::script_files::{is_script_name, script_name};
+use crate::script_files::is_script_name;
 
 fn no_script() -> Reply {
     Reply::error("NOSCRIPT No matching script. Please use EVAL.")
@@ -79,12 +79,12 @@ impl RedisSession {
     /// Returns the script whose SHA-1 is `name`, if any reachable node has it.
     async fn script_by_name(&self, name: &Bytes) -> Result<Option<Arc<Script>>, Reply> {
         let name = String::from_utf8_lossy(name).to_ascii_lowercase();
-        let cached = self.cached_script(&name);
+        let cached = self.frontend.cached_script(&name);
         if cached.is_some() || !is_script_name(&name) {
             return Ok(cached);
         }
         match Box::pin(self.frontend.find_script(&name)).await {
-            Some(text) => self.compile_script(text).await.map(Some),
+            Some(text) => self.frontend.load_script(&text).await.map(Some),
             None => Ok(None),
         }
     }
@@ -96,10 +96,7 @@ impl RedisSession {
         text: &Bytes,
         sent_by: ScriptSourceCommand,
     ) -> Result<Arc<Script>, Reply> {
-        let script = match self.cached_script(&script_name(text)) {
-            Some(script) => script,
-            None => self.compile_script(text.clone()).await?,
-        };
+        let script = self.frontend.load_script(text).await?;
         if self
             .frontend
             .scripts
@@ -111,31 +108,10 @@ impl RedisSession {
         Ok(script)
     }
 
-    fn cached_script(&self, name: &str) -> Option<Arc<Script>> {
-        let flushes = self
-            .frontend
-            .service
-            .calls
-            .shared
-            .script_files
-            .flush_count();
-        self.frontend.scripts.cache.find(name, flushes)
-    }
-
     fn can_write(&self) -> bool {
         let permissions = self.principal.permissions();
         let mut roles = permissions.grants().iter();
         roles.any(|roles| roles.permissions.contains(&Permission::Write))
-    }
-
-    async fn compile_script(&self, text: Bytes) -> Result<Arc<Script>, Reply> {
-        // Copy the source, so that it does not keep the large read buffer alive.
-        let text = Bytes::copy_from_slice(&text);
-        let (pool, timeout) = (&self.frontend.scripts.pool, self.frontend.command_timeout());
-        let script = pool.run(timeout, move |_| Script::new(text)).await??;
-        let script = Arc::new(script);
-        self.frontend.scripts.cache.add(&script);
-        Ok(script)
     }
 
     /// Handles `SCRIPT LOAD text | EXISTS name … | FLUSH [ASYNC | SYNC] | KILL`.

@@ -49,7 +49,7 @@ pub(super) fn reply_to_lua(lua: &Lua, run: &ScriptRun, reply: Reply) -> mlua::Re
         Reply::Error(message) => wrap_in_table("err", message),
         Reply::Number(number) => Ok(Value::Number(number as f64)),
         Reply::Boolean(flag) => Ok(Value::Boolean(flag)),
-        Reply::Bulk(bytes) | Reply::Verbatim(bytes) => {
+        Reply::Bulk(bytes) | Reply::Verbatim(bytes) | Reply::Encoded(bytes) => {
             lua.create_string(&bytes[..]).map(Value::String)
         }
         Reply::Text(text) | Reply::Double(text) | Reply::BigNumber(text) => {

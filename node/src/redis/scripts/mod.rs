@@ -4,7 +4,7 @@
 //! | module | responsibility |
 //! |---|---|
 //! | `commands` | `EVAL`, its variants, and `SCRIPT` |
-//! | `compilation` | parsing the shebang line, and compilation |
+//! | `compilation`, `loading` | parsing the shebang line, and compilation; compiling into the cache |
 //! | `cache`, `sharing`, `legacy_keys` | finding scripts by name: in memory, at other nodes, and in the keys that earlier releases used |
 //! | `thread_pool`, `vm`, `run_state` | the threads, one run of a script, and its limits |
 //! | `redis_lib`, `lua_values` | the `redis` table; conversion between Lua values and replies |
@@ -25,6 +25,7 @@ mod commands;
 mod compilation;
 mod json;
 mod legacy_keys;
+mod loading;
 mod lua_values;
 mod msgpack;
 mod pattern_limits;
@@ -41,6 +42,7 @@ pub(super) mod vm;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use meridian_proto::peer::v1 as peer;
 
 use crate::links::log_limiter::LogLimiter;
 use cache::ScriptCache;
@@ -70,6 +72,22 @@ pub(super) struct ScriptCall {
 }
 
 impl ScriptCall {
+    pub(super) fn name(&self) -> &str {
+        &self.script.name
+    }
+
+    pub(super) fn to_wire(&self) -> peer::RedisStep {
+        peer::RedisStep {
+            arguments: self.arguments.clone(),
+            script: Some(peer::RedisScript {
+                source: self.script.text.clone(),
+                keys: self.keys.clone(),
+                may_write: self.may_write,
+                seed: self.seed,
+            }),
+        }
+    }
+
     pub(super) fn is_read_only(&self) -> bool {
         !self.may_write || self.script.is_read_only
     }

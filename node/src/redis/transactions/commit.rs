@@ -52,7 +52,9 @@ impl KeyspaceClient<'_> {
                 compare: Some(kv::compare::Compare::Members(results)),
             })
             .collect();
-        if !has_changes && (compared.len() + compare.len() < 2 || is_mirror) {
+        // One linearizable read is consistent by itself.
+        let unchecked_max = usize::from(!read_set.has_tentative_reads());
+        if !has_changes && (compared.len() + compare.len() <= unchecked_max || is_mirror) {
             return Ok(CommitOutcome::Committed(BTreeMap::new()));
         }
         for key in compared {

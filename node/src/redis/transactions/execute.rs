@@ -7,6 +7,10 @@
 //! The commands also run once before anything is read, which shows the keys that their outcome
 //! depends on. A script may need more keys in each run. A transaction that only increments counters
 //! and sets their TTLs compares no keys, so it never conflicts with other writes.
+//!
+//! In a `sync` keyspace, the first reads are *tentative*: the zone's replica serves them without a quorum.
+//!
+//! Invariant: no reply, error or published message depends on a tentative read that was not validated.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,8 +22,8 @@ use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_core::limits::{KEY_SIZE_BYTES_MAX, TRANSACTION_OPERATIONS_MAX};
 
 use super::commit::CommitOutcome;
-use super::key_latches::LatchGuard;
-use super::read_set::{ReadSet, WatchedKeys};
+use super::outcome::{Persistence, TxnOutcome, TxnProgress, contended_error};
+use super::read_set::{ReadMode, ReadSet, WatchedKeys};
 use super::steps::{self, TxnStep, UncommittedResult};
 use crate::limits::{REDIS_READ_BATCH_BYTES_MAX, REDIS_SCRIPT_SCAN_KEYS_MIN};
 use crate::redis::RedisFrontend;
@@ -27,6 +31,7 @@ use crate::redis::backend::KeyspaceClient;
 use crate::redis::commands::CommandArgs;
 use crate::redis::overlay::{FieldRequest, HashScanArgs, KeyListings, TxnOverlay};
 use crate::redis::protocol::arguments::is_keyword;
+use crate::redis::protocol::errors;
 use crate::redis::protocol::reply::Reply;
 use crate::redis::pubsub::Publisher;
 use crate::redis::random_seed::random_seed;
@@ -34,9 +39,12 @@ use crate::redis::random_seed::random_seed;
 /// The maximum delay before a transaction is retried after a conflict.
 const RETRY_DELAY_MS_MAX: u64 = 64;
 
-/// The outcome of a transaction: the replies to all its commands (`None` if a watched key has
-/// changed), and whether anything was written.
-pub(in crate::redis) type TxnOutcome = (Option<Vec<Reply>>, bool);
+/// The result of one attempt.
+enum Attempt {
+    Ended(TxnProgress),
+    /// It must be repeated with fewer assumptions about its keys.
+    Misjudged,
+}
 
 /// The keys that must be read from the store before a transaction's commands run again.
 #[derive(Clone, Debug, Default)]
@@ -72,16 +80,22 @@ struct OptimisticTransaction<'a> {
     has_script: bool,
     allows_blind_adds: bool,
     allows_blind_pushes: bool,
+    persistence: Persistence,
+    reads: ReadMode,
 }
 
 impl KeyspaceClient<'_> {
-    pub(in crate::redis) async fn transact(
+    pub(super) async fn transact(
         &self,
-        steps: Vec<TxnStep>,
+        steps: Arc<[TxnStep]>,
         watched: &WatchedKeys,
+        persistence: Persistence,
         frontend: &RedisFrontend,
-    ) -> Result<TxnOutcome, Reply> {
+    ) -> Result<TxnProgress, Reply> {
         let has_script = steps.iter().any(TxnStep::is_script);
+        let is_tentative = watched.is_empty()
+            && !steps.iter().all(TxnStep::is_read_only)
+            && self.has_tentative_reads();
         let mut txn = OptimisticTransaction {
             backend: self,
             frontend,
@@ -90,39 +104,83 @@ impl KeyspaceClient<'_> {
             has_script,
             allows_blind_adds: !has_script,
             allows_blind_pushes: !has_script,
-            steps: steps.into(),
+            persistence,
+            reads: if is_tentative {
+                ReadMode::Tentative
+            } else {
+                ReadMode::Linearizable
+            },
+            steps,
             watched,
         };
-        for attempt in 1.. {
-            if let Some(outcome) = txn.attempt().await? {
-                return Ok(outcome);
+
+        let mut conflicts = 0;
+        loop {
+            match Box::pin(txn.attempt()).await? {
+                Attempt::Misjudged => continue,
+                Attempt::Ended(TxnProgress::Conflicted) => txn.record_conflict(),
+                Attempt::Ended(TxnProgress::Stopped) => return Ok(TxnProgress::Stopped),
+                Attempt::Ended(TxnProgress::Done(mut outcome)) => {
+                    outcome.was_contended = conflicts > 0;
+                    return Ok(TxnProgress::Done(outcome));
+                }
             }
-            let pause = Duration::from_millis(RETRY_DELAY_MS_MAX.min(attempt));
-            if pause >= self.time_left() {
-                break;
+            if persistence != Persistence::UntilDeadline {
+                return Ok(TxnProgress::Conflicted);
+            }
+
+            // A commit that starts shortly before the deadline would end with an unknown outcome.
+            conflicts += 1;
+            let pause =
+                Duration::from_millis(random_seed() % RETRY_DELAY_MS_MAX.min(8 * conflicts));
+            if pause + self.timeout() / 4 >= self.time_left() {
+                return Err(contended_error());
             }
             tokio::time::sleep(pause).await;
         }
-        Err(contended_error())
     }
 }
 
-impl<'a> OptimisticTransaction<'a> {
-    /// Makes one attempt to run and commit the transaction. Returns `None` if it must be retried,
-    /// for example because another write has changed a key.
-    async fn attempt(&mut self) -> Result<Option<TxnOutcome>, Reply> {
-        let (mut read_set, mut listings) = (ReadSet::default(), Arc::new(KeyListings::new()));
-        let (mut guard, mut time_us) = (None, None);
-        let (mut to_read, seed) = (self.initial_keys(&read_set), random_seed());
+impl OptimisticTransaction<'_> {
+    fn record_conflict(&mut self) {
+        self.reads = ReadMode::Linearizable;
+        if !self.watched.is_empty() || self.steps.iter().all(TxnStep::is_read_only) {
+            return;
+        }
+
+        let (hot, keyspace) = (&self.frontend.hot_keys, self.backend.keyspace);
+        hot.mark_keys(keyspace, &self.steps);
+        let is_undeclared = |key| self.declared_keys.binary_search(key).is_err();
+        if self.needed_keys.all.iter().any(is_undeclared) {
+            hot.mark_scripts(keyspace, &self.steps);
+        }
+    }
+
+    /// Makes one attempt to run and commit the transaction.
+    async fn attempt(&mut self) -> Result<Attempt, Reply> {
+        let mut read_set = ReadSet::new(self.reads);
+        match self.run_and_commit(&mut read_set).await {
+            // Stale data may have caused the error, for example by making a script loop.
+            Err(error) if read_set.has_tentative_reads() && errors::is_rejection(&error) => {
+                self.reads = ReadMode::Linearizable;
+                Ok(Attempt::Misjudged)
+            }
+            result => result,
+        }
+    }
+
+    async fn run_and_commit(&mut self, read_set: &mut ReadSet) -> Result<Attempt, Reply> {
+        let (mut listings, mut time_us) = (Arc::new(KeyListings::new()), None);
+        let (mut to_read, seed) = (self.initial_keys(read_set), random_seed());
         loop {
             if !to_read.all.is_empty() {
-                if guard.is_none() {
-                    guard = self.acquire_latches(&to_read.all).await?;
+                if self.persistence == Persistence::WithoutReads {
+                    return Ok(Attempt::Ended(TxnProgress::Stopped));
                 }
-                Box::pin(self.read_keys(&mut read_set, &to_read)).await?;
+                Box::pin(self.read_keys(read_set, &to_read)).await?;
                 let is_unchanged = |(key, version)| read_set.version(key).as_ref() == Some(version);
                 if !self.watched.iter().all(is_unchanged) {
-                    return Ok(Some((None, false)));
+                    return Ok(Attempt::Ended(TxnProgress::Done(TxnOutcome::default())));
                 }
             }
             // A script must see the same time in all its runs, or it might access different keys in
@@ -145,13 +203,16 @@ impl<'a> OptimisticTransaction<'a> {
                 (self.allows_blind_pushes, to_read) = (false, KeysToRead::default());
                 continue;
             }
-            to_read = self.missing_keys(&execution.overlay, &read_set)?;
+            to_read = self.missing_keys(&execution.overlay, read_set)?;
             let missing_listing = execution.overlay.missing_listing.take();
             if to_read.all.is_empty() && missing_listing.is_none() {
                 if let Some(error) = execution.overlay.abort_error.take() {
                     return Err(error);
                 }
-                return self.commit(execution, &read_set).await;
+                if self.persistence == Persistence::WithoutCommit {
+                    return Ok(Attempt::Ended(TxnProgress::Stopped));
+                }
+                return self.commit(execution, read_set).await;
             }
             drop(execution);
             if self.backend.time_left().is_zero() {
@@ -214,21 +275,23 @@ impl<'a> OptimisticTransaction<'a> {
         &mut self,
         mut execution: UncommittedResult,
         read_set: &ReadSet,
-    ) -> Result<Option<TxnOutcome>, Reply> {
+    ) -> Result<Attempt, Reply> {
         let overlay = &execution.overlay;
-        let has_changes = overlay.has_changes();
+        let has_written = overlay.has_changes();
         Ok(
             match self.backend.commit(overlay, read_set, self.watched).await? {
                 CommitOutcome::Committed(previous) => {
-                    if let Some(publisher) = execution.overlay.publisher.take() {
-                        publisher.send(self.backend.time_left()).await;
-                    }
-                    Some((Some(execution.into_replies(&previous)), has_changes))
+                    Attempt::Ended(TxnProgress::Done(TxnOutcome {
+                        published: std::mem::take(&mut execution.published),
+                        replies: Some(execution.into_replies(&previous)),
+                        has_written,
+                        was_contended: false,
+                    }))
                 }
-                CommitOutcome::Conflict => None,
+                CommitOutcome::Conflict => Attempt::Ended(TxnProgress::Conflicted),
                 CommitOutcome::BlindAddFailed => {
                     (self.allows_blind_adds, self.allows_blind_pushes) = (false, false);
-                    None
+                    Attempt::Misjudged
                 }
             },
         )
@@ -247,22 +310,6 @@ impl<'a> OptimisticTransaction<'a> {
             .all
             .extend(script_keys.into_iter().chain(self.watched.keys().cloned()));
         to_read
-    }
-
-    /// Acquires the latches of `keys`, which waits for other transactions on this node that modify
-    /// the same keys. A read-only transaction takes no latches.
-    async fn acquire_latches(
-        &self,
-        keys: &BTreeSet<Bytes>,
-    ) -> Result<Option<LatchGuard<'a>>, Reply> {
-        if self.steps.iter().all(TxnStep::is_read_only) {
-            return Ok(None);
-        }
-        let (latches, timeout) = (&self.frontend.latches, self.backend.time_left());
-        let guard = latches
-            .acquire(self.backend.keyspace, keys.iter(), timeout)
-            .await;
-        guard.map(Some).ok_or_else(contended_error)
     }
 
     /// Runs the transaction's commands against `overlay`, an in-memory copy of the keys. If they
@@ -351,9 +398,4 @@ fn valid_keys<'s>(steps: impl Iterator<Item = &'s TxnStep>) -> Vec<Bytes> {
     };
     let keys: BTreeSet<&Bytes> = steps.flat_map(TxnStep::keys).filter(is_valid).collect();
     keys.into_iter().cloned().collect()
-}
-
-pub(super) fn contended_error() -> Reply {
-    let message = "CONTENDED other clients kept modifying the keys, so every retry by the server failed; nothing was done";
-    Reply::error(message)
 }

@@ -4,14 +4,24 @@
 //! | module | responsibility |
 //! |---|---|
 //! | `multi` | `MULTI`, `EXEC`, `DISCARD`, `WATCH` and `UNWATCH` |
+//! | `schedule` | decides where and with which others a transaction runs |
+//! | `member_write` | commands on one collection, which the store evaluates without a transaction |
+//! | `key_queue`, `batch` | transactions that share keys wait for each other, and commit together |
+//! | `hot_keys`, `forward`, `forward_server` | contended transactions of all nodes meet at one node |
 //! | `execute` | the loop that reads keys, runs the commands (steps), commits, and retries after a conflict |
 //! | `read_set`, `steps`, `commit` | the three phases of one attempt |
-//! | `key_latches`, `script_batching` | avoid conflicts between the clients of one node on hot keys |
+//! | `outcome` | the result of a transaction |
 
+pub(super) mod batch;
 mod commit;
 mod execute;
-pub(super) mod key_latches;
+mod forward;
+mod forward_server;
+pub(super) mod hot_keys;
+mod key_queue;
+mod member_write;
 mod multi;
+mod outcome;
 pub(super) mod read_set;
-pub(super) mod script_batching;
+mod schedule;
 pub(super) mod steps;

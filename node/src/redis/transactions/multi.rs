@@ -9,6 +9,7 @@ use crate::redis::backend::wait::LastWrite;
 use crate::redis::commands::MultiCommand;
 use crate::redis::connection::session::RedisSession;
 use crate::redis::protocol::reply::Reply;
+use crate::redis::pubsub::send_messages;
 
 impl RedisSession {
     pub(in crate::redis) async fn run_multi_command(
@@ -73,14 +74,13 @@ impl RedisSession {
         watched: &WatchedKeys,
     ) -> Result<Option<Vec<Reply>>, Reply> {
         let backend = self.backend();
-        let (replies, has_written) = if watched.is_empty() && steps.iter().any(TxnStep::is_script) {
-            backend.transact_batched(steps, &self.frontend).await?
-        } else {
-            backend.transact(steps, watched, &self.frontend).await?
-        };
-        if has_written {
+        let outcome = backend.schedule(steps.into(), watched, self.protocol, &self.frontend);
+        let outcome = Box::pin(outcome).await?;
+        send_messages(&backend, &outcome.published.concat()).await;
+
+        if outcome.has_written {
             self.last_write = Some(LastWrite::Untracked);
         }
-        Ok(replies)
+        Ok(outcome.replies)
     }
 }

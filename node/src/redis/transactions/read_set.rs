@@ -36,6 +36,15 @@ pub(in crate::redis) struct KeyVersion {
 /// The keys that a client watches, each with its version at the time of `WATCH`.
 pub(in crate::redis) type WatchedKeys = BTreeMap<Bytes, KeyVersion>;
 
+/// The consistency of an attempt's reads.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum ReadMode {
+    #[default]
+    Linearizable,
+    /// The zone's replica serves them. They may be stale, so even a single one must be validated.
+    Tentative,
+}
+
 /// The keys that one attempt of a transaction has read, each with its stored value and its version
 /// stamp (a token with which the commit detects changes).
 #[derive(Debug, Default)]
@@ -44,9 +53,21 @@ pub(in crate::redis) struct ReadSet {
     /// The fields to read of the keys that are hashes.
     fields: BTreeMap<Bytes, Arc<FieldRequest>>,
     pub(super) member_results: crate::redis::overlay::FetchedResults,
+    mode: ReadMode,
 }
 
 impl ReadSet {
+    pub(super) fn new(mode: ReadMode) -> Self {
+        Self {
+            mode,
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn has_tentative_reads(&self) -> bool {
+        self.mode == ReadMode::Tentative && !self.is_empty()
+    }
+
     pub(in crate::redis) fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
@@ -103,17 +124,22 @@ impl ReadSet {
         backend: &KeyspaceClient<'_>,
         keys: &[Bytes],
     ) -> Result<(), Reply> {
+        let template = self.get_template(backend);
         let requests: Vec<Arc<FieldRequest>> = keys
             .iter()
             .map(|key| self.fields.get(key).cloned().unwrap_or_default())
             .collect();
         let get = |(key, request): (&Bytes, &Arc<FieldRequest>)| {
             ShardOp::Get(if request.ops.is_empty() {
-                get_op(backend, key, (!request.wants_all).then(|| by_name(request)))
+                get_op(
+                    &template,
+                    key,
+                    (!request.wants_all).then(|| by_name(request)),
+                )
             } else {
                 kv::Get {
                     members: request.ops.clone(),
-                    ..get_op(backend, key, None)
+                    ..get_op(&template, key, None)
                 }
             })
         };
@@ -127,13 +153,13 @@ impl ReadSet {
                 .as_ref()
                 .is_err_and(|error| error.reason == "MAP_TOO_LARGE");
             let mut get = if is_large {
-                Box::pin(read_large_hash(backend, key, &request)).await?
+                Box::pin(read_large_hash(backend, &template, key, &request)).await?
             } else {
                 into_get(result)?
             };
             if !request.ops.is_empty() && get.siblings.iter().any(|sibling| sibling.map.is_some()) {
                 // The key is a hash, so the read has returned none of the requested fields.
-                get = Box::pin(read_large_hash(backend, key, &request)).await?;
+                get = Box::pin(read_large_hash(backend, &template, key, &request)).await?;
             }
             let results = std::mem::take(&mut get.results);
             if !results.is_empty() {
@@ -218,11 +244,12 @@ impl ReadSet {
     ) -> Result<(), Reply> {
         let keys: BTreeSet<&Bytes> = keys.filter(|key| !self.contains(key)).collect();
         let keys: Vec<Bytes> = keys.into_iter().cloned().collect();
+        let template = self.get_template(backend);
         if backend.mirror_read_level().is_none()
             && backend.has_feature_level(FeatureLevel::METADATA_READS)
         {
             self.insert_omitting(
-                read_keys(backend, &keys, ShardOp::Metadata).await?,
+                read_keys(backend, &template, &keys, ShardOp::Metadata).await?,
                 omitted_length,
             );
             return Ok(());
@@ -230,10 +257,24 @@ impl ReadSet {
         // Mirrors and nodes of earlier releases return complete values, so read only a few keys at
         // a time to bound memory use.
         for batch in keys.chunks(REDIS_SCRIPT_MEMORY_MAX / VALUE_SIZE_BYTES_MAX) {
-            let found = read_keys(backend, batch, ShardOp::Get).await?;
+            let found = read_keys(backend, &template, batch, ShardOp::Get).await?;
             self.insert_omitting(found, |value| Some(value.len()));
         }
         Ok(())
+    }
+
+    /// Returns the options that all reads share.
+    fn get_template(&self, backend: &KeyspaceClient<'_>) -> kv::Get {
+        let mirror_level = backend.mirror_read_level();
+        let tentative_level = (self.mode == ReadMode::Tentative).then(|| kv::ReadLevel {
+            kind: kv::read_level::Kind::Eventual.into(),
+            ..kv::ReadLevel::default()
+        });
+        kv::Get {
+            stamped: mirror_level.is_none(),
+            level: mirror_level.or(tentative_level),
+            ..kv::Get::default()
+        }
     }
 
     fn insert_omitting(
@@ -252,13 +293,14 @@ impl ReadSet {
 /// with which the commit detects changes).
 async fn read_keys(
     backend: &KeyspaceClient<'_>,
+    template: &kv::Get,
     keys: &[Bytes],
     operation: fn(kv::Get) -> ShardOp,
 ) -> Result<Vec<(Bytes, (StoredValue, Bytes))>, Reply> {
     if keys.is_empty() {
         return Ok(Vec::new());
     }
-    let get = |key: &Bytes| operation(get_op(backend, key, Some(kv::FieldSelection::default())));
+    let get = |key: &Bytes| operation(get_op(template, key, Some(kv::FieldSelection::default())));
     let gets: Vec<ShardOp> = keys.iter().map(get).collect();
     let results = backend.execute_all(&gets).await;
     keys.iter()
@@ -271,6 +313,7 @@ async fn read_keys(
 /// reads only the named ones.
 async fn read_large_hash(
     backend: &KeyspaceClient<'_>,
+    template: &kv::Get,
     key: &Bytes,
     request: &FieldRequest,
 ) -> Result<kv::GetResponse, Reply> {
@@ -280,7 +323,7 @@ async fn read_large_hash(
     };
     let mut get = into_get(
         backend
-            .execute_one(ShardOp::Get(get_op(backend, key, Some(all))))
+            .execute_one(ShardOp::Get(get_op(template, key, Some(all))))
             .await,
     )?;
     let extent = get
@@ -293,7 +336,7 @@ async fn read_large_hash(
     drop(get);
     into_get(
         backend
-            .execute_one(ShardOp::Get(get_op(backend, key, Some(by_name(request)))))
+            .execute_one(ShardOp::Get(get_op(template, key, Some(by_name(request)))))
             .await,
     )
 }
@@ -305,18 +348,11 @@ fn by_name(request: &FieldRequest) -> kv::FieldSelection {
     }
 }
 
-fn get_op(
-    backend: &KeyspaceClient<'_>,
-    key: &Bytes,
-    fields: Option<kv::FieldSelection>,
-) -> kv::Get {
-    let level = backend.mirror_read_level();
+fn get_op(template: &kv::Get, key: &Bytes, fields: Option<kv::FieldSelection>) -> kv::Get {
     kv::Get {
         key: key.clone(),
-        stamped: level.is_none(),
-        level,
         fields,
-        ..kv::Get::default()
+        ..template.clone()
     }
 }
 

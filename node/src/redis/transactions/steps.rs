@@ -7,10 +7,12 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use meridian_core::limits::TRANSACTION_OPERATIONS_MAX;
+use meridian_proto::peer::v1::Published;
 
-use crate::redis::commands::{self, CommandArgs, CommandFn, KeySpec};
+use crate::redis::commands::{self, CommandArgs, CommandFn, CommandHandler, KeySpec};
 use crate::redis::overlay::TxnOverlay;
 use crate::redis::protocol::reply::Reply;
+use crate::redis::pubsub::Publisher;
 use crate::redis::scripts::{ScriptCall, vm};
 
 /// One command of a transaction.
@@ -27,6 +29,16 @@ pub(in crate::redis) enum TxnStep {
 }
 
 impl TxnStep {
+    /// Returns the step for `args`, if they are a well-formed data command.
+    pub(super) fn data(args: Vec<Bytes>) -> Option<Self> {
+        let spec =
+            commands::lookup(args.first()?).filter(|spec| spec.accepts_arg_count(args.len()))?;
+        let CommandHandler::Data(keys, run) = spec.handler else {
+            return None;
+        };
+        Some(Self::Data { args, keys, run })
+    }
+
     fn run(&self, overlay: &mut TxnOverlay, deadline: Instant) -> Reply {
         match self {
             Self::Data { args, run, .. } => {
@@ -50,6 +62,13 @@ impl TxnStep {
             Self::Precomputed(_) => (None, &[][..]),
         };
         data_keys.into_iter().flatten().chain(script_keys)
+    }
+
+    pub(super) fn script_name(&self) -> Option<&str> {
+        match self {
+            Self::Script(call) => Some(call.name()),
+            Self::Data { .. } | Self::Precomputed(_) => None,
+        }
     }
 
     pub(super) const fn is_script(&self) -> bool {
@@ -99,6 +118,8 @@ pub(in crate::redis) struct UncommittedResult {
     /// index and key. These replies do not yet include the counter's previous value, which only the
     /// commit returns.
     pub(super) blind_sums: Vec<(usize, Bytes)>,
+    /// The messages that each command has published.
+    pub(super) published: Vec<Vec<Published>>,
 }
 
 /// Runs a transaction's commands in order, buffering their changes in `overlay`. Stops early if a
@@ -109,7 +130,7 @@ pub(super) fn run_steps(
     deadline: Instant,
 ) -> UncommittedResult {
     let mut replies = Vec::with_capacity(steps.len());
-    let mut blind_sums = Vec::new();
+    let (mut blind_sums, mut published) = (Vec::new(), Vec::new());
     for step in steps {
         let reply = step.run(&mut overlay, deadline);
         blind_sums.extend(
@@ -118,6 +139,8 @@ pub(super) fn run_steps(
                 .map(|key| (replies.len(), key)),
         );
         replies.push(reply);
+        let messages = overlay.publisher.as_mut().map(Publisher::take_messages);
+        published.push(messages.unwrap_or_default());
         if overlay.abort_error.is_some() {
             break;
         }
@@ -126,6 +149,7 @@ pub(super) fn run_steps(
         overlay,
         replies,
         blind_sums,
+        published,
     }
 }
 

@@ -119,6 +119,10 @@ impl KvService {
         self.with_keyspace(keyspace, is_mirror).unwrap_or(false)
     }
 
+    pub(crate) fn is_sync(&self, keyspace: &str) -> bool {
+        self.with_keyspace(keyspace, |keyspace| keyspace.policy.mode) == Some(Mode::Sync)
+    }
+
     /// Returns the number of zones that store the keyspace, or 0 if it does not exist.
     pub(crate) fn zone_count(&self, keyspace: &str) -> usize {
         let zones = self.with_keyspace(keyspace, |keyspace| keyspace.policy.zones.len());

@@ -352,7 +352,7 @@ const EMPTY_CALLS: [(&str, &str, RequiredPermission); 12] = [
     ),
     (
         "peer.v1.Peer",
-        "Link DataLink Join Users Look Subscribed History Scripts PageHashes Replicas Rebuild StoredValue Space",
+        "Link DataLink Join Users Look Subscribed History Scripts PageHashes Replicas Rebuild StoredValue Space RedisTransaction",
         RequiredPermission::Node,
     ),
     (
