@@ -1,4 +1,4 @@
-//! What this node knows about the fsync times of its own disk and of its peers' disks.
+//! Tracks the fsync latency of this node and of its peers.
 //!
 //! Memory bound: one report for each node that has sent a heartbeat recently.
 

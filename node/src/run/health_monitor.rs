@@ -189,8 +189,8 @@ fn has_expired_certificate(shared: &NodeState) -> bool {
     has_expired && shared.tls.mode == TlsMode::Required
 }
 
-/// Returns whether this node hears no other node of its zone, and therefore serves worse than they do or
-/// not at all. Of two nodes that reach each other through a relay, neither is the better one.
+/// Returns whether this node receives no heartbeat from its zone, and either cannot serve or depends on relays
+/// to several of its nodes. A zone of two nodes that use a relay stays ready, because both are affected equally.
 fn is_cut_off(shared: &NodeState, shards: &ShardHealth) -> bool {
     let (catalog, reachability) = (shared.catalog(), &shared.reachability);
     let mut neighbors = Vec::new();

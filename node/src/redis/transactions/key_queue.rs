@@ -37,7 +37,7 @@ pub(super) struct Waiter<T, R> {
 
 impl<T, R> Waiter<T, R> {
     pub(super) fn finish(self, result: R) {
-        // The send fails only if nobody waits for the result any more.
+        // The send fails only if the receiver has been dropped.
         drop(self.wakeup.send(Wakeup::Finished(result)));
     }
 }

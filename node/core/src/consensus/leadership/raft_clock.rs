@@ -29,7 +29,7 @@ pub(in crate::consensus) struct RaftClock {
     ticks: usize,
 }
 
-/// What one of the core's ticks means for Raft.
+/// The effect of one core tick on Raft's timers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::consensus) struct RaftTick {
     pub(in crate::consensus) advances: bool,
