@@ -1,6 +1,7 @@
 //! Redis transactions from several zones on the same keys of a `sync` keyspace.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use meridian_proto::admin::v1 as admin;
 
@@ -14,7 +15,7 @@ const INCREMENT: &str =
 /// Starts `zones`, whose first Redis database is a `sync` keyspace.
 async fn start(zones: &[usize], answer_ms: u32) -> Cluster {
     let config = format!("redis_databases = ['ledger']\nredis_answer_ms = {answer_ms}");
-    let cluster = Cluster::prepare(zones, &[]);
+    let cluster = Cluster::prepare(zones, &["--allow-fault-injection"]);
     cluster.set_config(&config);
     let cluster = cluster.start_all();
     let request = admin::KeyspaceCreateRequest {
@@ -85,6 +86,41 @@ async fn contended_scripts_and_moves_of_all_nodes_each_take_effect_once() {
         producer.request("lrange taken 0 -1"),
         format!("[{}]", jobs.join(" "))
     );
+}
+
+#[tokio::test]
+async fn distant_scripts_are_not_starved_by_writers_that_never_have_a_conflict() {
+    let cluster = start(&[1, 1, 1], 10_000).await;
+    for (node, (from, to)) in (0..3).flat_map(|node| [(node, ("a", "c")), (node, ("b", "c"))]) {
+        let request = admin::FaultDelayRequest {
+            from: from.to_owned(),
+            to: to.to_owned(),
+            delay_ms: 30,
+            one_way: false,
+        };
+        let mut admin = cluster.admin(node).await;
+        admin.fault_delay(request).await.unwrap();
+    }
+
+    let commands: [&[&str]; 2] = [&["eval", INCREMENT, "1", "n"], &["incr", "m"]];
+    for (command, key) in commands.into_iter().zip(["n", "m"]) {
+        let is_done = AtomicBool::new(false);
+        let write = |mut client: RedisTestClient| {
+            let next = || (!is_done.load(Ordering::Relaxed)).then(|| client.call(command));
+            std::iter::from_fn(next).collect::<Vec<_>>()
+        };
+
+        let replies = std::thread::scope(|scope| {
+            let writers = [0, 0, 1].map(|node| RedisTestClient::connect(&cluster, node));
+            let writers = writers.map(|client| scope.spawn(move || write(client)));
+            let mut distant = RedisTestClient::connect(&cluster, 2);
+            let replies = [(); 5].map(|()| distant.call(&["eval", INCREMENT, "1", key]));
+            is_done.store(true, Ordering::Relaxed);
+            let others = writers.into_iter().flat_map(|one| one.join().unwrap());
+            others.chain(replies).collect::<Vec<_>>()
+        });
+        assert_each_once(&replies, |number| format!(":{number}"));
+    }
 }
 
 #[tokio::test]

@@ -1,7 +1,7 @@
 //! Batches of pipelined commands that each map to a single operation (the fast path). A batch's
 //! operations are sent to the `KvService` together.
 
-use super::fast_path::ReplyFormat;
+use super::fast_path::{FastPathCommand, ReplyFormat};
 use crate::service::ShardOp;
 
 /// Operations that can be executed concurrently, each with the format of its reply.
@@ -12,6 +12,11 @@ pub(in crate::redis) struct FastPathBatch {
 }
 
 impl FastPathBatch {
+    pub(super) fn push(&mut self, command: FastPathCommand) {
+        self.ops.push(command.op);
+        self.formats.push(command.format);
+    }
+
     /// Returns whether `next` has to wait until this batch is complete.
     ///
     /// The `KvService` preserves order only between writes to the same key. Any other pair of

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use meridian_core::limits::VALUE_SIZE_BYTES_MAX;
 
 use super::blocked_pop::BlockedPop;
+use super::fast_path::FastPathCommand;
 use super::fast_path_batch::FastPathBatch;
 use super::range_removal;
 use super::reply_queue::ReplyQueue;
@@ -31,6 +32,7 @@ use crate::redis::protocol::resp_parser::ParsedCommand;
 use crate::redis::pubsub::SessionSubscriptions;
 use crate::redis::transactions::read_set::WatchedKeys;
 use crate::redis::transactions::steps::{QueuedTransaction, TxnStep};
+use crate::service::ShardOp;
 
 /// The maximum length of the name that a client sets with `SETNAME`.
 const NAME_BYTES_MAX: usize = 256;
@@ -114,14 +116,14 @@ impl RedisSession {
         &mut self,
         commands: &mut VecDeque<ParsedCommand>,
     ) -> ControlFlow<()> {
-        let batch = self.take_batch(commands);
+        let (batch, queued_write) = self.take_batch(commands);
         self.frontend
             .commands_processed
             .fetch_add(batch.ops.len().max(1), Ordering::Relaxed);
         if !batch.ops.is_empty() {
             self.execute_batch(batch).await;
         } else if let Some(command) = commands.pop_front() {
-            self.execute_command(command).await;
+            self.execute_command(command, queued_write).await;
         }
         if self.has_quit {
             ControlFlow::Break(())
@@ -130,12 +132,24 @@ impl RedisSession {
         }
     }
 
-    fn take_batch(&self, commands: &mut VecDeque<ParsedCommand>) -> FastPathBatch {
+    /// Takes the leading commands that are single operations. If they end at a write that must queue with
+    /// contended transactions, also returns its operation.
+    fn take_batch(
+        &self,
+        commands: &mut VecDeque<ParsedCommand>,
+    ) -> (FastPathBatch, Option<FastPathCommand>) {
         let mut batch = FastPathBatch::default();
         if !self.is_authenticated() || self.queued.is_some() || self.is_in_subscriber_mode() {
-            return batch;
+            return (batch, None);
         }
-        let (now_ms, level) = (self.frontend.now_ms(), self.backend().mirror_read_level());
+        let (backend, hot) = (self.backend(), &self.frontend.hot_keys);
+        let (now_ms, level) = (self.frontend.now_ms(), backend.mirror_read_level());
+        let has_marks = !hot.is_empty();
+        let must_queue = |op: &ShardOp| {
+            let written = op.key().filter(|_| has_marks && op.is_write());
+            written.is_some_and(|key| hot.queues_plain_writes(backend.keyspace, key))
+        };
+
         let mut reads_left = (REDIS_REPLIES_BYTES_MAX / self.average_value_bytes.max(1)).max(1);
         while reads_left > 0
             && let Some(command) = commands
@@ -144,12 +158,14 @@ impl RedisSession {
             && let Some(fast) = fast_path::translate(&command.args, now_ms, level)
             && !batch.conflicts_with(&fast.op)
         {
+            if must_queue(&fast.op) {
+                return (batch, Some(fast));
+            }
             reads_left -= usize::from(!fast.op.is_write());
-            batch.ops.push(fast.op);
-            batch.formats.push(fast.format);
+            batch.push(fast);
             commands.pop_front();
         }
-        batch
+        (batch, None)
     }
 
     async fn execute_batch(&mut self, batch: FastPathBatch) {
@@ -172,11 +188,19 @@ impl RedisSession {
         self.last_write = last_write.or(self.last_write.take());
     }
 
-    async fn execute_command(&mut self, command: ParsedCommand) {
+    /// Executes `command` by its general implementation. `fallback` is the same command as a single
+    /// operation, which cannot conflict.
+    async fn execute_command(&mut self, command: ParsedCommand, fallback: Option<FastPathCommand>) {
         let result = match self.validate_command(&command) {
             Ok(spec) => self.dispatch(spec, command.args).await,
             Err(error) => Err(error),
         };
+        if let Some(fast) = fallback.filter(|_| result.as_ref().is_err_and(errors::is_contended)) {
+            let mut batch = FastPathBatch::default();
+            batch.push(fast);
+            return Box::pin(self.execute_batch(batch)).await;
+        }
+
         if let Some(queued) = &mut self.queued {
             queued.is_aborted |= result.is_err();
         }

@@ -80,7 +80,11 @@ pub(in crate::redis) fn partly_deleted(error: Reply) -> Reply {
 
 /// Returns whether `error` means that the command had no effect, and may succeed later.
 pub(in crate::redis) fn is_transient(error: &Reply) -> bool {
-    has_code(error, "UNAVAILABLE") || has_code(error, "CONTENDED")
+    has_code(error, "UNAVAILABLE") || is_contended(error)
+}
+
+pub(in crate::redis) fn is_contended(error: &Reply) -> bool {
+    has_code(error, "CONTENDED")
 }
 
 /// Returns whether `error` means that the command had no effect because of its own keys or values.

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tokio::time::timeout;
 
+use super::hot_keys::MarkKind;
 use super::key_queue::{Entered, KeyQueue, QueueKey, Wakeup};
 use super::outcome::{Persistence, TxnProgress, contended_error};
 use super::read_set::WatchedKeys;
@@ -98,7 +99,9 @@ impl KeyspaceClient<'_> {
     /// the empty key, which no command can use.
     fn queue_keys(&self, steps: &[TxnStep], frontend: &RedisFrontend) -> BTreeSet<QueueKey> {
         let keyspace: Arc<str> = self.keyspace.into();
-        let undeclared = frontend.hot_keys.has_hot_script(self.keyspace, steps);
+        let undeclared = frontend
+            .hot_keys
+            .has(MarkKind::Script, self.keyspace, steps);
         let keys = steps.iter().flat_map(TxnStep::keys).cloned();
         let keys = keys.chain(undeclared.then(Bytes::new));
         keys.map(|key| (Arc::clone(&keyspace), key)).collect()

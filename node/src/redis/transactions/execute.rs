@@ -22,6 +22,7 @@ use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_core::limits::{KEY_SIZE_BYTES_MAX, TRANSACTION_OPERATIONS_MAX};
 
 use super::commit::CommitOutcome;
+use super::hot_keys::MarkKind;
 use super::outcome::{Persistence, TxnOutcome, TxnProgress, contended_error};
 use super::read_set::{ReadMode, ReadSet, WatchedKeys};
 use super::steps::{self, TxnStep, UncommittedResult};
@@ -38,6 +39,10 @@ use crate::redis::random_seed::random_seed;
 
 /// The maximum delay before a transaction is retried after a conflict.
 const RETRY_DELAY_MS_MAX: u64 = 64;
+
+/// The number of conflicts after which stale reads or plain writes are the likely cause, because the
+/// transactions of other nodes have had the time to reach the sequencer.
+const PERSISTENT_CONFLICTS: u64 = 3;
 
 /// The result of one attempt.
 enum Attempt {
@@ -118,19 +123,19 @@ impl KeyspaceClient<'_> {
         loop {
             match Box::pin(txn.attempt()).await? {
                 Attempt::Misjudged => continue,
-                Attempt::Ended(TxnProgress::Conflicted) => txn.record_conflict(),
+                Attempt::Ended(TxnProgress::Conflicted) => conflicts += 1,
                 Attempt::Ended(TxnProgress::Stopped) => return Ok(TxnProgress::Stopped),
                 Attempt::Ended(TxnProgress::Done(mut outcome)) => {
                     outcome.was_contended = conflicts > 0;
                     return Ok(TxnProgress::Done(outcome));
                 }
             }
+            txn.record_conflict(conflicts);
             if persistence != Persistence::UntilDeadline {
                 return Ok(TxnProgress::Conflicted);
             }
 
             // A commit that starts shortly before the deadline would end with an unknown outcome.
-            conflicts += 1;
             let pause =
                 Duration::from_millis(random_seed() % RETRY_DELAY_MS_MAX.min(8 * conflicts));
             if pause + self.timeout() / 4 >= self.time_left() {
@@ -142,17 +147,29 @@ impl KeyspaceClient<'_> {
 }
 
 impl OptimisticTransaction<'_> {
-    fn record_conflict(&mut self) {
-        self.reads = ReadMode::Linearizable;
+    fn record_conflict(&mut self, conflicts: u64) {
+        if conflicts >= PERSISTENT_CONFLICTS {
+            self.reads = ReadMode::Linearizable;
+        }
         if !self.watched.is_empty() || self.steps.iter().all(TxnStep::is_read_only) {
             return;
         }
 
-        let (hot, keyspace) = (&self.frontend.hot_keys, self.backend.keyspace);
-        hot.mark_keys(keyspace, &self.steps);
+        // In other modes, the writes may come from other zones, which no queue holds back.
+        let is_starving = conflicts >= PERSISTENT_CONFLICTS && self.backend.has_tentative_reads();
         let is_undeclared = |key| self.declared_keys.binary_search(key).is_err();
-        if self.needed_keys.all.iter().any(is_undeclared) {
-            hot.mark_scripts(keyspace, &self.steps);
+        let kinds = [
+            Some(MarkKind::Key),
+            (self.needed_keys.all.iter().any(is_undeclared)).then_some(MarkKind::Script),
+            is_starving.then_some(MarkKind::PlainWrites),
+        ];
+        let ids = |kind: MarkKind| kind.ids(self.backend.keyspace, &self.steps);
+        let ids: Vec<u64> = kinds.into_iter().flatten().flat_map(ids).collect();
+
+        let hot = &self.frontend.hot_keys;
+        hot.mark(&ids);
+        if self.persistence == Persistence::UntilDeadline {
+            self.backend.announce(hot.take_unannounced(ids));
         }
     }
 

@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep};
 
 use super::outcome::TxnOutcome;
 use super::steps::TxnStep;
-use crate::limits::REDIS_FORWARD_BYTES_MAX;
+use crate::limits::{REDIS_FORWARD_BYTES_MAX, REDIS_HOT_KEY_TIME};
 use crate::links::CallFailure;
 use crate::redis::backend::KeyspaceClient;
 use crate::redis::protocol::reply::{Reply, RespVersion};
@@ -46,6 +46,7 @@ impl KeyspaceClient<'_> {
             is_resp3: protocol == RespVersion::Resp3,
             timeout_ms: self.timeout().as_millis().saturating_as(),
             hops_left,
+            hot_marks: Vec::new(),
         };
         if request.encoded_len() > REDIS_FORWARD_BYTES_MAX {
             return Ok(None);
@@ -63,6 +64,26 @@ impl KeyspaceClient<'_> {
             Ok(_) | Err(CallFailure::NotSent) => Ok(None),
             Err(CallFailure::Lost) => Err(Reply::error(RESPONSE_LOST)),
         }
+    }
+
+    /// Tells all nodes of marks, without waiting. A node that misses them learns of them after a later conflict.
+    pub(super) fn announce(&self, hot_marks: Vec<u64>) {
+        if hot_marks.is_empty() || !self.has_feature_level(FeatureLevel::REDIS_FORWARDING) {
+            return;
+        }
+
+        let request = peer::RedisTransactionRequest {
+            hot_marks,
+            ..peer::RedisTransactionRequest::default()
+        };
+        let links = self.service.calls.links.clone();
+        tokio::spawn(async move {
+            let request = &request;
+            let rpc = |mut node: crate::links::PeerRpcClient| async move {
+                node.redis_transaction(request.clone()).await
+            };
+            links.call_all_peers(REDIS_HOT_KEY_TIME, rpc).await;
+        });
     }
 
     /// Returns the leader of shard 0, or else a node that knows it. Returns `None` if that is this node, or

@@ -43,6 +43,11 @@ impl RedisFrontend {
         &self,
         request: peer::RedisTransactionRequest,
     ) -> Option<peer::RedisTransactionResponse> {
+        if !request.hot_marks.is_empty() {
+            self.hot_keys.mark(&request.hot_marks);
+            return None;
+        }
+
         let shared = &self.service.calls.shared;
         shared.add_in_flight(1);
         let _in_flight = InFlight(shared);

@@ -4,18 +4,22 @@
 //! 2. Any other waits for the transactions of this node that use its keys (`batch`).
 //! 3. After a conflict, its keys are hot. Transactions on hot keys go to one node for the whole keyspace, the
 //!    *sequencer*, where they wait for each other (`forward`).
+//! 4. A writer that wins every race never has a conflict. The sequencer therefore announces its own conflicts
+//!    to all nodes. If they persist, plain writes to the keys go to the sequencer too.
 //!
 //! The sequencer is the leader of shard 0. One node per key would split the transactions that use several
 //! hot keys, such as those of a job queue, between nodes again.
 
 use std::sync::Arc;
 
+use super::hot_keys::MarkKind;
 use super::outcome::{Persistence, TxnOutcome, TxnProgress};
 use super::read_set::WatchedKeys;
 use super::steps::TxnStep;
 use crate::limits::REDIS_FORWARD_HOPS_MAX;
 use crate::redis::RedisFrontend;
 use crate::redis::backend::KeyspaceClient;
+use crate::redis::protocol::errors;
 use crate::redis::protocol::reply::{Reply, RespVersion};
 
 impl KeyspaceClient<'_> {
@@ -32,19 +36,35 @@ impl KeyspaceClient<'_> {
             let progress = self.transact(steps, watched, Persistence::UntilDeadline, frontend);
             return progress.await?.into_outcome();
         }
-        if let Some(outcome) = self.write_members(&steps).await? {
+
+        let has_mark = |kind| frontend.hot_keys.has(kind, self.keyspace, &steps);
+        if !has_mark(MarkKind::PlainWrites)
+            && let Some(outcome) = self.write_members(&steps).await?
+        {
             return Ok(outcome);
         }
-
-        let hot = &frontend.hot_keys;
-        if !hot.has_hot_key(self.keyspace, &steps)
-            && !hot.has_hot_script(self.keyspace, &steps)
+        if !has_mark(MarkKind::Key)
+            && !has_mark(MarkKind::Script)
             && let TxnProgress::Done(outcome) = self.try_here(&steps, frontend).await?
         {
             return Ok(outcome);
         }
-        self.run_contended(&steps, protocol, REDIS_FORWARD_HOPS_MAX, frontend)
-            .await
+
+        let result = self.run_contended(&steps, protocol, REDIS_FORWARD_HOPS_MAX, frontend);
+        match result.await {
+            // A transaction that cannot conflict must not fail because the others of its batch do.
+            Err(error) if errors::is_contended(&error) => {
+                let backend = self.with_new_deadline();
+                match backend.write_members(&steps).await? {
+                    Some(outcome) => Ok(outcome),
+                    None => backend
+                        .write_blindly(&steps, frontend)
+                        .await?
+                        .into_outcome(),
+                }
+            }
+            result => result,
+        }
     }
 
     async fn try_here(
@@ -52,20 +72,27 @@ impl KeyspaceClient<'_> {
         steps: &Arc<[TxnStep]>,
         frontend: &RedisFrontend,
     ) -> Result<TxnProgress, Reply> {
-        if !steps.iter().any(TxnStep::is_script) {
-            let unwatched = WatchedKeys::new();
-            let blind = self.transact(
-                Arc::clone(steps),
-                &unwatched,
-                Persistence::WithoutReads,
-                frontend,
-            );
-            match blind.await? {
-                TxnProgress::Stopped => {}
-                progress @ (TxnProgress::Done(_) | TxnProgress::Conflicted) => return Ok(progress),
+        match self.write_blindly(steps, frontend).await? {
+            TxnProgress::Stopped => {
+                self.transact_in_turn(steps, Persistence::UntilConflict, frontend)
+                    .await
             }
+            progress @ (TxnProgress::Done(_) | TxnProgress::Conflicted) => Ok(progress),
         }
-        self.transact_in_turn(steps, Persistence::UntilConflict, frontend)
+    }
+
+    /// Commits a transaction if it reads nothing.
+    async fn write_blindly(
+        &self,
+        steps: &Arc<[TxnStep]>,
+        frontend: &RedisFrontend,
+    ) -> Result<TxnProgress, Reply> {
+        if steps.iter().any(TxnStep::is_script) {
+            return Ok(TxnProgress::Stopped);
+        }
+
+        let (steps, unwatched) = (Arc::clone(steps), WatchedKeys::new());
+        self.transact(steps, &unwatched, Persistence::WithoutReads, frontend)
             .await
     }
 
