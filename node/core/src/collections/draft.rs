@@ -1,6 +1,6 @@
 //! The members of a collection together with the changes of the operations that have been evaluated.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 use az::SaturatingAs;
@@ -8,6 +8,7 @@ use bytes::Bytes;
 use meridian_causal::{CollectionKind, Dot, FieldChange, Hlc, Incarnation, StoredMember};
 
 use super::MemberSource;
+use super::ranked_set::RankedSet;
 use crate::error::Error;
 use crate::limits::{FIELD_READ_BYTES_MAX, FIELD_READ_FIELDS_MAX, MAP_UPDATE_FIELDS_MAX};
 
@@ -78,9 +79,9 @@ pub struct Draft<S> {
     pub(super) order: ContentOrder,
     size: u64,
     /// The sort keys that the source has and the draft does not.
-    removed: BTreeSet<Bytes>,
+    removed: RankedSet,
     /// The sort keys that the draft has and the source does not.
-    added: BTreeSet<Bytes>,
+    added: RankedSet,
     /// The written fields. `None` is a delete.
     changes: BTreeMap<Bytes, Option<StoredMember>>,
     read_members: usize,
@@ -98,8 +99,8 @@ impl<S: MemberSource> Draft<S> {
             writer,
             order: ContentOrder::default(),
             size,
-            removed: BTreeSet::new(),
-            added: BTreeSet::new(),
+            removed: RankedSet::default(),
+            added: RankedSet::default(),
             changes: BTreeMap::new(),
             read_members: 0,
             read_bytes: 0,
@@ -128,20 +129,23 @@ impl<S: MemberSource> Draft<S> {
     pub(super) fn select_kind(&mut self, kind: CollectionKind) -> bool {
         if kind != self.kind && self.size == 0 {
             (self.kind, self.source) = (kind, None);
-            self.removed.clear();
+            self.removed = RankedSet::default();
         }
         kind == self.kind
     }
 
     /// Returns the number of members whose sort key is less than `key`.
     pub(super) fn rank(&self, key: &[u8]) -> Result<u64, Error> {
-        let below =
-            |keys: &BTreeSet<Bytes>| keys.iter().take_while(|other| *other < key).count() as u64;
         let stored = self
             .source
             .as_ref()
             .map_or(Ok(0), |source| source.rank(key))?;
-        Ok((stored + below(&self.added)).saturating_sub(below(&self.removed)))
+        Ok(self.shifted_rank(stored, key))
+    }
+
+    /// Converts the rank that `key` has in the source to its rank in the draft.
+    fn shifted_rank(&self, stored: u64, key: &[u8]) -> u64 {
+        (stored + self.added.rank(key)).saturating_sub(self.removed.rank(key))
     }
 
     /// Returns the sort keys of the members with these ranks.
@@ -153,26 +157,72 @@ impl<S: MemberSource> Draft<S> {
     /// Like `sort_keys`, for a caller that has its own limit.
     pub(super) fn uncharged_sort_keys(&self, ranks: Range<u64>) -> Result<Vec<Bytes>, Error> {
         let count = rank_count(&ranks);
-        if count == 0 {
-            return Ok(Vec::new());
-        }
-        // The changes shift a stored member's rank by at most their number.
-        let first = ranks.start.saturating_sub(self.added.len() as u64);
-        let wanted = ranks.end + self.removed.len() as u64 - first;
-        let mut keys = self
-            .source
-            .as_ref()
-            .map_or(Ok(Vec::new()), |source| source.sort_keys(first, wanted))?;
-        let (start, offset) = match keys.first() {
-            Some(_) if self.added.is_empty() && self.removed.is_empty() => return Ok(keys),
-            Some(key) if first > 0 => (key.clone(), self.rank(key)?),
-            Some(_) | None => (Bytes::new(), 0),
+        let Some(source) = self.source.as_ref().filter(|_| count > 0) else {
+            let added = self.added.iter_from(ranks.start);
+            return Ok(added.take(count).cloned().collect());
         };
+        if self.added.len() == 0 && self.removed.len() == 0 {
+            return source.sort_keys(ranks.start, count as u64);
+        }
+
+        // Each round skips a run of removed keys, however long it is.
+        let mut keys = Vec::new();
+        while keys.len() < count {
+            let (rank, wanted) = (ranks.start + keys.len() as u64, count - keys.len());
+            let found = self.merged_keys(source, rank, wanted)?;
+            if found.is_empty() {
+                break;
+            }
+            keys.extend(found);
+        }
+        Ok(keys)
+    }
+
+    /// Returns up to `count` sort keys from `rank` on, and at least one if there is any.
+    fn merged_keys(&self, source: &S, rank: u64, count: usize) -> Result<Vec<Bytes>, Error> {
+        let (first_stored, first_added) = self.seek(source, rank)?;
+        let mut keys = source.sort_keys(first_stored, count as u64)?;
+        // Stored keys that were not read may precede the added ones after this.
+        let last_read = keys.last().filter(|_| keys.len() == count).cloned();
+
         keys.retain(|key| !self.removed.contains(key));
-        keys.extend(self.added.range(start..).cloned());
+        let is_within = |key: &&Bytes| last_read.as_ref().is_none_or(|last| *key < last);
+        let added = self.added.iter_from(first_added).take(count);
+        keys.extend(added.take_while(is_within).cloned());
         keys.sort();
-        let skipped = ranks.start.saturating_sub(offset).saturating_as::<usize>();
-        Ok(keys.into_iter().skip(skipped).take(count).collect())
+        keys.truncate(count);
+        Ok(keys)
+    }
+
+    /// Returns how many stored keys and how many added keys precede the member with `rank`.
+    fn seek(&self, source: &S, rank: u64) -> Result<(u64, u64), Error> {
+        // This searches for the last stored key whose rank in the draft is at most `rank`. The changes
+        // shift a rank by at most their number. Pushes and pops shift it by that much, so the bounds are
+        // tried first.
+        let stored = source.extent().map_or(0, |(_, size)| size);
+        let mut end = stored.min(rank + self.removed.len() + 1);
+        let mut start = rank
+            .saturating_sub(self.added.len())
+            .min(end.saturating_sub(1));
+        let (mut bounds, mut found) = ([end.saturating_sub(1), start].into_iter(), (0, rank));
+
+        while start < end {
+            let index = bounds.next().unwrap_or(start.midpoint(end));
+            let key = source.sort_keys(index, 1)?.pop();
+            let key = key.ok_or_else(missing_member)?;
+            let Some(distance) = rank.checked_sub(self.shifted_rank(index, &key)) else {
+                end = index;
+                continue;
+            };
+
+            let is_kept = u64::from(!self.removed.contains(&key));
+            let Some(added_between) = distance.checked_sub(is_kept) else {
+                return Ok((index, self.added.rank(&key)));
+            };
+            found = (index + 1, self.added.rank(&key) + added_between);
+            start = index + 1;
+        }
+        Ok(found)
     }
 
     /// Returns the members with these ranks.

@@ -7,6 +7,7 @@
 //! |---|---|
 //! | `source` | the stored members, and a copy in memory |
 //! | `draft` | the stored members together with the changes of earlier operations |
+//! | `ranked_set` | the sort keys of those changes, by rank |
 //! | `ranges` | operations on consecutive members, for all types |
 //! | `content_order` | the order of long members that share their score and their start |
 //! | `sets`, `sorted_sets`, `lists` | the other operations of each type |
@@ -16,6 +17,7 @@ mod content_order;
 mod draft;
 mod lists;
 mod ranges;
+mod ranked_set;
 mod sets;
 mod sorted_sets;
 mod source;
