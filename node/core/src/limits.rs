@@ -26,8 +26,23 @@ pub const WHOLE_MAP_FIELDS_MAX: usize = 5 * SMALL_MAP_FIELDS_MAX;
 /// Maximum total size of the field names and values in a map that a read returns as one value.
 pub const WHOLE_MAP_BYTES_MAX: usize = 5 * SMALL_MAP_BYTES_MAX;
 
-/// Maximum number of fields that one write changes. The record of its op id has 11 bits for that number.
-pub const MAP_UPDATE_FIELDS_MAX: usize = 2000;
+/// Maximum number of fields that one write changes: as many as 2 MiB hold at 64 bytes each. It bounds the
+/// time for which the write blocks its core.
+pub const MAP_UPDATE_FIELDS_MAX: usize = 32_768;
+
+/// That number below feature level 12, where the record of an op id has 11 bits for it.
+pub const SMALL_UPDATE_FIELDS_MAX: usize = 2000;
+
+/// Maximum number of operations in a transaction, and on one collection, below feature level 12.
+pub const SMALL_WRITE_OPERATIONS_MAX: usize = 4096;
+
+/// Maximum number of keys and fields that a larger write or transaction changes in one shard. It is enough
+/// to move the largest write's members to another key.
+pub const LARGE_WRITE_RECORDS_MAX: usize = 2 * MAP_UPDATE_FIELDS_MAX;
+
+/// Maximum total size of those, where each field counts with its key. A transaction reaches another zone in
+/// one message.
+pub const LARGE_WRITE_BYTES_MAX: usize = 8 << 20;
 
 /// Maximum total size of the field names and values of one write. It must fit the largest field, and
 /// fit in a log entry.
@@ -50,9 +65,9 @@ pub const TIED_MEMBERS_BYTES_MAX: usize = FIELD_READ_BYTES_MAX;
 /// spent on deleted fields where there is no member index, as in a mirror.
 pub const VISITS_PER_FIELD_MAX: usize = 16;
 
-/// Maximum number of operations on one set, sorted set or list in a request. The cost of each grows
-/// with the changes of the earlier ones.
-pub const MEMBER_OPERATIONS_MAX: usize = 4096;
+/// Maximum number of operations on one set, sorted set or list in a request. It allows one for each
+/// member that a write may change.
+pub const MEMBER_OPERATIONS_MAX: usize = MAP_UPDATE_FIELDS_MAX;
 
 /// Maximum size of the results of a write to a set, a sorted set or a list. They are stored with its
 /// op id, for retries. It must fit the largest member.
@@ -302,7 +317,7 @@ pub const TOMBSTONES_DROPPED_MAX: usize = 512;
 pub const OP_ID_BYTES_MAX: usize = 256 << 20;
 
 /// Maximum size of the reads that a transaction stores with its op id, for retries. Every replica of
-/// the anchor shard writes them. It fits the counters of the largest transaction.
+/// the anchor shard writes them. It fits a few thousand counters.
 pub const TRANSACTION_STORED_READS_BYTES_MAX: usize = 256 << 10;
 
 /// Maximum number of log indexes whose op ids (idempotency keys of past writes) one
@@ -337,7 +352,7 @@ pub const KEYSPACE_NAME_BYTES_MAX: usize = 63;
 
 /// Maximum number of comparisons and actions in one transaction. Bounds the time for which applying
 /// its entry blocks the group.
-pub const TRANSACTION_OPERATIONS_MAX: usize = 4096;
+pub const TRANSACTION_OPERATIONS_MAX: usize = 65_536;
 
 /// Maximum total size of the keys, values and contexts in one transaction. A transaction is one log
 /// entry in each of its shards, and is replicated to other zones as one unit.

@@ -177,7 +177,7 @@ async fn invalid_transaction_requests_are_rejected_without_effect() {
     };
     let request = kv::TransactRequest {
         transact: Some(kv::Transact {
-            then: vec![get; 4097],
+            then: vec![get; 65_537],
             ..kv::Transact::default()
         }),
         ..kv::TransactRequest::default()

@@ -175,6 +175,10 @@ impl FeatureLevel {
     /// Nodes forward contended Redis transactions to each other. Same level as `CATALOG_SECTIONS`.
     pub const REDIS_FORWARDING: Self = Self::CATALOG_SECTIONS;
 
+    /// A write can change more than 2,000 fields, and a transaction can have more than 4,096 operations.
+    /// Same level as `CATALOG_SECTIONS`.
+    pub const LARGE_WRITES: Self = Self::CATALOG_SECTIONS;
+
     /// The newest level that this release supports.
     pub const NEWEST: Self = Self::CATALOG_SECTIONS;
 

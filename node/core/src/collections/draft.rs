@@ -7,10 +7,11 @@ use az::SaturatingAs;
 use bytes::Bytes;
 use meridian_causal::{CollectionKind, Dot, FieldChange, Hlc, Incarnation, StoredMember};
 
-use super::MemberSource;
 use super::ranked_set::RankedSet;
+use super::{MemberSource, check_changed};
+use crate::catalog::feature_level::FeatureLevel;
 use crate::error::Error;
-use crate::limits::{FIELD_READ_BYTES_MAX, FIELD_READ_FIELDS_MAX, MAP_UPDATE_FIELDS_MAX};
+use crate::limits::{FIELD_READ_BYTES_MAX, FIELD_READ_FIELDS_MAX};
 
 /// Identifies the write for which operations are evaluated.
 #[derive(Clone, Copy, Debug)]
@@ -77,6 +78,7 @@ pub struct Draft<S> {
     pub(super) kind: CollectionKind,
     pub(super) writer: Writer,
     pub(super) order: ContentOrder,
+    level: FeatureLevel,
     size: u64,
     /// The sort keys that the source has and the draft does not.
     removed: RankedSet,
@@ -98,6 +100,7 @@ impl<S: MemberSource> Draft<S> {
             kind,
             writer,
             order: ContentOrder::default(),
+            level: FeatureLevel::NEWEST,
             size,
             removed: RankedSet::default(),
             added: RankedSet::default(),
@@ -105,6 +108,12 @@ impl<S: MemberSource> Draft<S> {
             read_members: 0,
             read_bytes: 0,
         }
+    }
+
+    /// Applies the limits of a log at `level` instead of the newest.
+    #[must_use]
+    pub fn at_level(self, level: FeatureLevel) -> Self {
+        Self { level, ..self }
     }
 
     /// Returns the changes of the map's fields that store the draft.
@@ -298,7 +307,12 @@ impl<S: MemberSource> Draft<S> {
 
     fn record(&mut self, suffix: &[u8], member: Option<StoredMember>) -> Result<(), Error> {
         self.changes.insert(self.kind.field_name(suffix), member);
-        check_changed(self.changes.len() as u64)
+        check_changed(self.changes.len(), self.level)
+    }
+
+    /// Fails if one write cannot change this many members.
+    pub(super) fn check_changed(&self, count: u64) -> Result<(), Error> {
+        check_changed(count.saturating_as(), self.level)
     }
 
     /// Counts members and bytes towards the limits of one read.
@@ -334,17 +348,4 @@ pub(super) fn missing_member() -> Error {
     Error::Corruption {
         detail: "the index of a collection lists a member that is not stored".to_owned(),
     }
-}
-
-/// Fails if one write cannot change this many members.
-pub(super) fn check_changed(count: u64) -> Result<(), Error> {
-    let count = count.saturating_as::<usize>();
-    if count > MAP_UPDATE_FIELDS_MAX {
-        return Err(Error::too_large(
-            "the number of members that one write changes",
-            count,
-            MAP_UPDATE_FIELDS_MAX,
-        ));
-    }
-    Ok(())
 }

@@ -6,7 +6,6 @@
 use bytes::Bytes;
 use meridian_causal::{ListEnd, MemberFailure, MemberResult, StoredMember};
 
-use super::draft::check_changed;
 use super::{Draft, MemberSource, counted, failed};
 use crate::error::Error;
 
@@ -107,7 +106,7 @@ impl<S: MemberSource> Draft<S> {
 
     pub(super) fn trim(&mut self, start: i64, stop: i64) -> Result<MemberResult, Error> {
         let kept = self.clamp_ranks(start, stop);
-        check_changed(self.size() - (kept.end - kept.start))?;
+        self.check_changed(self.size() - (kept.end - kept.start))?;
         self.remove_ranks(kept.end..self.size())?;
         self.remove_ranks(0..kept.start)
             .map(|_| MemberResult::default())

@@ -28,8 +28,10 @@ use meridian_causal::{MemberAction, MemberFailure, MemberOp, MemberResult, Sibli
 
 pub use draft::{Draft, Writer};
 pub use source::{MemberSource, MemoryMembers};
+pub(crate) use validation::check_changed;
 pub use validation::{check_change, check_ops};
 
+use crate::catalog::feature_level::FeatureLevel;
 use crate::error::Error;
 use crate::limits::WHOLE_MAP_FIELDS_MAX;
 
@@ -95,7 +97,11 @@ impl<S: MemberSource> Draft<S> {
 
 /// Returns the results of `ops` from the visible versions of a key, which a read with
 /// [`FieldSelection::Members`](crate::api::field_selection::FieldSelection::Members) has returned.
-pub fn results_of_read(set: &SiblingSet, ops: &[MemberOp]) -> Result<Vec<MemberResult>, Error> {
+pub fn results_of_read(
+    set: &SiblingSet,
+    ops: &[MemberOp],
+    level: FeatureLevel,
+) -> Result<Vec<MemberResult>, Error> {
     let source = match set.map() {
         map if set.has_live_non_map() || map.is_some_and(|map| map.kind().is_none()) => {
             return Ok(vec![failed(MemberFailure::WrongType); ops.len()]);
@@ -114,7 +120,9 @@ pub fn results_of_read(set: &SiblingSet, ops: &[MemberOp]) -> Result<Vec<MemberR
         },
         None => MemoryMembers::default(),
     };
-    Draft::new(source, Writer::DRY_RUN).run_all(ops)
+    Draft::new(source, Writer::DRY_RUN)
+        .at_level(level)
+        .run_all(ops)
 }
 
 /// Returns whether an evaluation has failed because of the request or the collection, and not because

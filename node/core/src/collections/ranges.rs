@@ -4,7 +4,6 @@ use std::ops::{Bound, Range};
 
 use meridian_causal::{ListEnd, MemberRange, MemberResult, RangeBounds, Score};
 
-use super::draft::check_changed;
 use super::{Draft, MemberSource, counted, returned};
 use crate::error::Error;
 
@@ -30,7 +29,7 @@ impl<S: MemberSource> Draft<S> {
 
     pub(super) fn remove_ranks(&mut self, ranks: Range<u64>) -> Result<u64, Error> {
         let count = ranks.end - ranks.start;
-        check_changed(count)?;
+        self.check_changed(count)?;
         self.select(ranks)?
             .into_iter()
             .try_for_each(|key| self.remove(key))?;
@@ -39,7 +38,7 @@ impl<S: MemberSource> Draft<S> {
 
     pub(super) fn pop(&mut self, end: ListEnd, count: u64) -> Result<MemberResult, Error> {
         let count = count.min(self.size());
-        check_changed(count)?;
+        self.check_changed(count)?;
         let mut members = self.ordered_members(self.ranks_from(end, 0..count))?;
         if end == ListEnd::Back {
             members.reverse();

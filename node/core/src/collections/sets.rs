@@ -8,7 +8,6 @@ use meridian_causal::{
     AddCondition, CollectionKind, Member, MemberResult, ScoreState, StoredMember, member_suffix,
 };
 
-use super::draft::check_changed;
 use super::sorted_sets::is_skipped;
 use super::{Draft, MemberSource, counted, returned};
 use crate::error::Error;
@@ -74,7 +73,7 @@ impl<S: MemberSource> Draft<S> {
     }
 
     pub(super) fn pop_random(&mut self, count: u64, seed: u64) -> Result<MemberResult, Error> {
-        check_changed(count.min(self.size()))?;
+        self.check_changed(count.min(self.size()))?;
         let members = self.choose(count, seed, false)?;
         members
             .iter()

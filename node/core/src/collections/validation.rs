@@ -3,8 +3,12 @@
 use meridian_causal::{CollectionKind, Content, MemberAction, MemberOp, Score};
 
 use crate::api::write::WriteIntent;
+use crate::catalog::feature_level::FeatureLevel;
 use crate::error::Error;
-use crate::limits::{MAP_UPDATE_BYTES_MAX, MEMBER_OPERATIONS_MAX, VALUE_SIZE_BYTES_MAX};
+use crate::limits::{
+    MAP_UPDATE_BYTES_MAX, MAP_UPDATE_FIELDS_MAX, MEMBER_OPERATIONS_MAX, SMALL_UPDATE_FIELDS_MAX,
+    VALUE_SIZE_BYTES_MAX,
+};
 
 /// Checks the operations of one read, write or comparison.
 pub fn check_ops(ops: &[MemberOp]) -> Result<(), Error> {
@@ -65,4 +69,18 @@ pub fn check_change(content: &Content, intent: &WriteIntent) -> Result<(), Error
         return Err(Error::InvalidArgument { message });
     }
     check_ops(&change.ops)
+}
+
+/// Fails if one write cannot change this many fields or members in a log at `level`.
+pub(crate) fn check_changed(count: usize, level: FeatureLevel) -> Result<(), Error> {
+    let limit = if level >= FeatureLevel::LARGE_WRITES {
+        MAP_UPDATE_FIELDS_MAX
+    } else {
+        SMALL_UPDATE_FIELDS_MAX
+    };
+    if count > limit {
+        let what = "the number of members that one write changes";
+        return Err(Error::too_large(what, count, limit));
+    }
+    Ok(())
 }

@@ -90,6 +90,11 @@ pub struct ResolveOp {
 /// or lock.
 const FIXED_BYTES: usize = 64;
 
+/// Those bytes for an action, and for the comparison of a single key. They decide how many small keys fit in
+/// a transaction.
+const ACTION_BYTES: usize = 32;
+const KEY_COMPARISON_BYTES: usize = 16;
+
 /// Bytes that size estimates allow for a dot (the id of one write), or for one entry of a version
 /// vector.
 const DOT_BYTES: usize = 20;
@@ -102,7 +107,9 @@ impl TransactionComparison {
     /// Returns an upper estimate of the encoded size in bytes.
     pub fn encoded_bytes(&self) -> usize {
         let variable = match self {
-            Self::Unchanged { key, .. } | Self::Absent { key } | Self::Exists { key } => key.len(),
+            Self::Unchanged { key, .. } | Self::Absent { key } | Self::Exists { key } => {
+                return KEY_COMPARISON_BYTES + key.len();
+            }
             Self::RangeUnchanged { from, to, .. } => from.len() + to.len(),
             Self::Value { key, value } => key.len() + value.len(),
             Self::Members { key, ops, .. } => {
@@ -139,7 +146,7 @@ impl TransactionAction {
                 key.len() + content.size_bytes() + intent
             }
         };
-        FIXED_BYTES + variable
+        ACTION_BYTES + variable
     }
 }
 

@@ -47,9 +47,8 @@ fn count_keys(
             .load_tolerant(&key)?
             .has_live();
         let unexpired = LogicalKeyReader {
-            read,
-            prefix: place,
             expire_at_ms: expired_by_ms,
+            ..LogicalKeyReader::as_logged(read, place)
         }
         .load_tolerant(&key)?;
         let is_hidden = is_counted && !policy.read(&unexpired).has_live();

@@ -23,7 +23,7 @@ pub use scan::dir_of;
 
 use std::ops::ControlFlow;
 
-use meridian_causal::{Clear, Subkey, SubkeyKind};
+use meridian_causal::{Clear, MemberOp, Subkey, SubkeyKind};
 use meridian_storage::Read;
 
 use crate::api::field_selection::FieldSelection;
@@ -36,7 +36,7 @@ use crate::shard::records::key_reader::LogicalKeyReader;
 use crate::shard::records::versions;
 use crate::shard::replication::recovered_writes;
 use crate::shard::transactions::{conditions, range_reads};
-use crate::store::keys::{ShardPrefix, SubkeySummary, VersionKey};
+use crate::store::keys::{ShardMetaKey, ShardPrefix, SubkeySummary, VersionKey};
 
 /// Executes `query` on a keyspace with `shards` shards. A version counts as expired only once its
 /// expiry is logged.
@@ -60,9 +60,8 @@ pub(crate) fn serve_at(
 ) -> Result<ReadResult, Error> {
     let place = |shard: ShardId| ShardPrefix { keyspace, shard };
     let reader = |shard: ShardId| LogicalKeyReader {
-        read,
-        prefix: place(shard),
         expire_at_ms: expired_by_ms,
+        ..LogicalKeyReader::as_logged(read, place(shard))
     };
     match query {
         Query::Get { key } => reader(shard_of(key, shards)).load(key).map(ReadResult::Key),
@@ -126,11 +125,18 @@ pub(crate) fn serve_at(
 }
 
 fn read_key(
-    reader: LogicalKeyReader<'_>,
+    mut reader: LogicalKeyReader<'_>,
     key: &[u8],
     selection: Option<&FieldSelection>,
     is_stamped: bool,
 ) -> Result<ReadResult, Error> {
+    // A trial of a write must fail if the write would.
+    if matches!(selection, Some(FieldSelection::Members(ops)) if ops.iter().any(MemberOp::is_write))
+        && let Some(meta) = ShardMetaKey::load_latest(reader.read, reader.prefix)?
+    {
+        reader.level = meta.feature_level;
+    }
+
     let (stamp, set) = reader.load_stamped(key, selection)?;
     Ok(if is_stamped {
         ReadResult::StampedKey {

@@ -49,6 +49,7 @@ mod op_id_index;
 mod sibling_limits;
 mod stored_results;
 mod write;
+pub(crate) mod write_size;
 
 pub use transactions::commit::ResolvedTxnPart;
 pub(crate) use transactions::commit::action_results;

@@ -14,14 +14,14 @@ use super::records::versions;
 use crate::catalog::feature_level::FeatureLevel;
 use crate::catalog::key_hash;
 use crate::error::Error;
-use crate::limits::MAP_UPDATE_FIELDS_MAX;
+use crate::limits::SMALL_UPDATE_FIELDS_MAX;
 use crate::log::command::{WriteOp, WriteOutcome};
 use crate::store::keys::{OpIdRecord, StoredResult};
 
 /// The low bits of a record's key hash. Below feature level `STORED_RESULTS`, the number of changed
 /// map fields plus one is XORed into them.
 const CHANGED_FIELDS_MASK: u64 = (1 << 11) - 1;
-const _: () = assert!(MAP_UPDATE_FIELDS_MAX < 1 << 11);
+const _: () = assert!(SMALL_UPDATE_FIELDS_MAX < 1 << 11);
 
 impl Applier<'_, '_, '_> {
     /// Returns whether this group's log allows numbers and reads in op id records.

@@ -12,8 +12,10 @@ use meridian_causal::{
 use super::applier::{Applier, LoadedKey};
 use super::records::damaged_values::needs_value;
 use super::records::versions;
+use super::write_size::WriteSize;
 use crate::api::write::{Effect, KeyLimitExceeded, WriteIntent};
 use crate::error::Error;
+use crate::limits::MEMBER_RESULTS_BYTES_MAX;
 use crate::log::command::{WriteOp, WriteOutcome};
 use crate::store::keys::OpIdRecord;
 use crate::store::txn_records::IntentWrite;
@@ -40,11 +42,21 @@ impl Applier<'_, '_, '_> {
 
     fn try_write(&mut self, op: &WriteOp) -> Result<WriteOutcome, Error> {
         let state = self.load_and_expire(&op.key)?;
-        let (content, results) =
-            match self.resolve_members(&op.key, &state, &op.intent, &op.content)? {
-                Ok(resolved) => resolved,
-                Err(rejection) => return Ok(rejection.into()),
-            };
+        let (content, results) = match self.resolve_members(
+            &op.key,
+            &state,
+            &op.intent,
+            &op.content,
+            MEMBER_RESULTS_BYTES_MAX,
+        )? {
+            Ok(resolved) => resolved,
+            Err(rejection) => return Ok(rejection.into()),
+        };
+        let mut size = WriteSize::new(self.meta.feature_level, 1);
+        if let Err(error) = size.add(&op.key, &content, state.subkeys) {
+            return Ok(WriteRejection::Other(error).into());
+        }
+
         let replaced = match self.plan_write(&op.key, &state, &op.intent, &content)? {
             Ok(replaced) => replaced,
             Err(rejection) => return Ok(rejection.into()),

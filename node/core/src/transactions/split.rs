@@ -56,8 +56,10 @@ impl NodeContext {
         for action in actions {
             if let TransactionAction::Write { content, .. } = action {
                 check_fields(content)?;
-                let bytes = content.size_bytes();
-                check_limit("the value size in bytes", bytes, VALUE_SIZE_BYTES_MAX)?;
+                if content.fields().is_none() && content.members().is_none() {
+                    let bytes = content.size_bytes();
+                    check_limit("the value size in bytes", bytes, VALUE_SIZE_BYTES_MAX)?;
+                }
             }
         }
         check_repeated_writes(&transaction.then)?;

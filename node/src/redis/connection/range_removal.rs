@@ -2,7 +2,7 @@
 //! removed by several, which are not atomic.
 
 use bytes::Bytes;
-use meridian_core::limits::MAP_UPDATE_FIELDS_MAX;
+use meridian_core::limits::SMALL_UPDATE_FIELDS_MAX;
 use meridian_proto::kv::v1 as kv;
 use meridian_proto::kv::v1::member_op::Action;
 
@@ -52,7 +52,7 @@ pub(super) async fn remove_range(
     let mut removed = 0;
     for (from_back, range, mut remaining) in parts {
         while remaining > 0 {
-            let limit = remaining.min(MAP_UPDATE_FIELDS_MAX as u64);
+            let limit = remaining.min(SMALL_UPDATE_FIELDS_MAX as u64);
             let page =
                 kv::MemberOp::new(op.r#type(), Action::RemoveRange).with_range(kv::MemberRange {
                     limit: Some(limit),

@@ -79,7 +79,10 @@ mod tests {
     #[test]
     fn guesses_stay_within_the_limits_of_a_read_and_a_write() {
         assert_eq!(repeats(Action::Pop, 1 << 20, 500, 10), 0);
-        assert_eq!(repeats(Action::Pop, 10, 9000, 1500), 499);
+        assert_eq!(
+            repeats(Action::Pop, 10, 9000, MAP_UPDATE_FIELDS_MAX - 500),
+            499
+        );
         assert_eq!(repeats(Action::Read, 10, 500, 10), 0);
     }
 }

@@ -363,8 +363,11 @@ fn member_results(
     else {
         return Ok(Vec::new());
     };
-    let results =
-        meridian_core::collections::results_of_read(&scope.conflict_policy().read(set), ops);
+    let results = meridian_core::collections::results_of_read(
+        &scope.conflict_policy().read(set),
+        ops,
+        scope.catalog.level,
+    );
     Ok(crate::convert::members::results_to_wire(
         &results.map_err(ApiError::from_core)?,
     ))

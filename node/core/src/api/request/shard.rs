@@ -11,6 +11,7 @@ use crate::api::put_then_add::has_put_then_add;
 use crate::api::transaction::{Transaction, TransactionAction, TransactionComparison};
 use crate::catalog::feature_level::FeatureLevel;
 use crate::ids::{KeyspaceId, ShardId};
+use crate::limits::{SMALL_UPDATE_FIELDS_MAX, SMALL_WRITE_OPERATIONS_MAX};
 
 /// A request to the group of one shard.
 #[derive(Clone, Debug, PartialEq)]
@@ -102,7 +103,7 @@ impl ShardRequest {
             Self::Read(Read {
                 query: Query::Validate { compare, .. },
                 ..
-            }) if compares_members(compare) => FeatureLevel::LARGE_COLLECTIONS,
+            }) => comparisons_level(compare),
             Self::Read(read) => read.query.required_level(),
             Self::Transact(transaction) => transaction_level(transaction),
             Self::Backup(request) => request.required_level(),
@@ -119,20 +120,23 @@ impl ShardRequest {
 fn content_level(content: &Content) -> FeatureLevel {
     if matches!(content, Content::Value(_) | Content::Tombstone) {
         FeatureLevel::FIRST
-    } else if content.members().is_some() {
-        FeatureLevel::LARGE_COLLECTIONS
-    } else if content.fields().is_some() {
-        FeatureLevel::MAPS
+    } else if let Some(change) = content.members() {
+        operations_level(change.ops.len()).max(FeatureLevel::LARGE_COLLECTIONS)
+    } else if let Some(change) = content.fields() {
+        if change.fields.len() > SMALL_UPDATE_FIELDS_MAX {
+            FeatureLevel::LARGE_WRITES
+        } else {
+            FeatureLevel::MAPS
+        }
     } else {
         FeatureLevel::COUNTERS
     }
 }
 
 fn transaction_level(transaction: &Transaction) -> FeatureLevel {
-    let mut level = FeatureLevel::FIRST;
-    if compares_members(&transaction.compare) {
-        level = FeatureLevel::LARGE_COLLECTIONS;
-    }
+    let actions = transaction.then.len() + transaction.otherwise.len();
+    let mut level = operations_level(transaction.compare.len() + actions)
+        .max(comparisons_level(&transaction.compare));
 
     for branch in [&transaction.then, &transaction.otherwise] {
         if has_put_then_add(branch) {
@@ -147,8 +151,19 @@ fn transaction_level(transaction: &Transaction) -> FeatureLevel {
     level
 }
 
-fn compares_members(compare: &[TransactionComparison]) -> bool {
-    compare
-        .iter()
-        .any(|one| matches!(one, TransactionComparison::Members { .. }))
+fn comparisons_level(compare: &[TransactionComparison]) -> FeatureLevel {
+    let is_members = |one| matches!(one, &TransactionComparison::Members { .. });
+    if compare.iter().any(is_members) {
+        FeatureLevel::LARGE_COLLECTIONS
+    } else {
+        FeatureLevel::FIRST
+    }
+}
+
+const fn operations_level(operations: usize) -> FeatureLevel {
+    if operations > SMALL_WRITE_OPERATIONS_MAX {
+        FeatureLevel::LARGE_WRITES
+    } else {
+        FeatureLevel::FIRST
+    }
 }

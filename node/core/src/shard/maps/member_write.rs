@@ -6,7 +6,6 @@ use meridian_causal::{Content, MapChange, MemberChange, MemberFailure, MemberRes
 use crate::api::write::WriteIntent;
 use crate::collections::{Draft, MemberSource, MemoryMembers, Writer, is_rejection};
 use crate::error::Error;
-use crate::limits::MEMBER_RESULTS_BYTES_MAX;
 use crate::shard::applier::{Applier, LoadedKey};
 use crate::shard::records::indexed_members::IndexedMembers;
 use crate::shard::write::WriteRejection;
@@ -17,12 +16,14 @@ type ResolvedWrite = (Content, Vec<MemberResult>);
 
 impl Applier<'_, '_, '_> {
     /// Evaluates `content` if it changes members, and otherwise returns it as it is. `state` is the key's record.
+    /// The results must not exceed `result_bytes_max`.
     pub(in crate::shard) fn resolve_members(
         &self,
         key: &Bytes,
         state: &LoadedKey,
         intent: &WriteIntent,
         content: &Content,
+        result_bytes_max: usize,
     ) -> Result<Result<ResolvedWrite, WriteRejection>, Error> {
         let Some(change) = content.members() else {
             return Ok(Ok((content.clone(), Vec::new())));
@@ -41,11 +42,11 @@ impl Applier<'_, '_, '_> {
             .transpose()?
             .flatten();
         let evaluated = match members {
-            Some(members) => self.evaluate(members, change),
+            Some(members) => self.evaluate(members, change, result_bytes_max),
             None if keeps_members => {
                 return Ok(Err(WriteRejection::InvalidUpdate(UpdateError::WrongType)));
             }
-            None => self.evaluate(MemoryMembers::default(), change),
+            None => self.evaluate(MemoryMembers::default(), change, result_bytes_max),
         };
         let (fields, results) = match evaluated {
             Err(error) if is_rejection(&error) => return Ok(Err(WriteRejection::Other(error))),
@@ -77,18 +78,20 @@ impl Applier<'_, '_, '_> {
         &self,
         source: impl MemberSource,
         change: &MemberChange,
+        result_bytes_max: usize,
     ) -> Result<(MapChange, Vec<MemberResult>), Error> {
         let mut draft = Draft::new(
             source,
             Writer::new(self.peek_dot(), self.header.hlc).with_bugs(&self.injected_bugs),
-        );
+        )
+        .at_level(self.meta.feature_level);
         let results = draft.run_all(&change.ops)?;
         let bytes = results.iter().map(MemberResult::size_bytes).sum();
-        if bytes > MEMBER_RESULTS_BYTES_MAX {
+        if bytes > result_bytes_max {
             return Err(Error::too_large(
                 "the size in bytes of the members that one write returns",
                 bytes,
-                MEMBER_RESULTS_BYTES_MAX,
+                result_bytes_max,
             ));
         }
         Ok((

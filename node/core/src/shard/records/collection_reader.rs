@@ -9,6 +9,7 @@ use meridian_storage::{Read, prefix_end};
 
 use super::versions;
 use crate::api::field_selection::FieldSelection;
+use crate::catalog::feature_level::FeatureLevel;
 use crate::collections::{Draft, Writer};
 use crate::error::Error;
 use crate::limits::{
@@ -89,6 +90,7 @@ pub(in crate::shard) struct CollectionReader<'r> {
     pub(in crate::shard) state: &'r CollectionState,
     /// The time at which the collection's TTL is evaluated, if its expiry may not be logged yet.
     pub(in crate::shard) expire_at_ms: Option<u64>,
+    pub(in crate::shard) level: FeatureLevel,
 }
 
 impl CollectionReader<'_> {
@@ -149,7 +151,9 @@ impl CollectionReader<'_> {
                     return self.whole(own);
                 }
                 Some(members) => {
-                    extent.results = Draft::new(members, Writer::DRY_RUN).run_all(ops)?;
+                    extent.results = Draft::new(members, Writer::DRY_RUN)
+                        .at_level(self.level)
+                        .run_all(ops)?;
                 }
                 None => {}
             },

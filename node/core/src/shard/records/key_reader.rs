@@ -16,6 +16,7 @@ use super::collection_reader::CollectionReader;
 use super::damaged_values::DamagedValues;
 use super::versions::{self, RecordVisitor};
 use crate::api::field_selection::FieldSelection;
+use crate::catalog::feature_level::FeatureLevel;
 use crate::error::Error;
 use crate::shard::cleanup::expiry::with_expiry_applied;
 use crate::store::keys::{CollectionState, ShardPrefix, SubkeySummary, VersionKey};
@@ -34,6 +35,8 @@ pub struct LogicalKeyReader<'r> {
     /// If set, versions whose TTL has passed at this time are returned as expired, even if no log
     /// entry has expired them yet.
     pub expire_at_ms: Option<u64>,
+    /// The feature level whose limits apply to the changes that a read evaluates without storing them.
+    pub level: FeatureLevel,
 }
 
 /// A callback that receives the kind and the sibling set of each subkey (a map's field or its
@@ -48,6 +51,7 @@ impl<'r> LogicalKeyReader<'r> {
             read,
             prefix,
             expire_at_ms: None,
+            level: FeatureLevel::NEWEST,
         }
     }
 
@@ -181,6 +185,7 @@ impl<'r> LogicalKeyReader<'r> {
             summary,
             state,
             expire_at_ms: self.expire_at_ms,
+            level: self.level,
         }
     }
 

@@ -87,10 +87,14 @@ pub(crate) fn holds(
         TransactionComparison::Context { key, context } => set(key)?.is_covered_by(context),
         TransactionComparison::Members { key, ops, digest } => {
             let selection = FieldSelection::Members(ops.clone());
-            let stored =
-                LogicalKeyReader::as_logged(read, prefix).load_stamped(key, Some(&selection));
+            let level = rules.feature_level;
+            let reader = LogicalKeyReader {
+                level,
+                ..LogicalKeyReader::as_logged(read, prefix)
+            };
+            let stored = reader.load_stamped(key, Some(&selection));
             match stored
-                .and_then(|(_, set)| results_of_read(&rules.conflict_policy.read(&set), ops))
+                .and_then(|(_, set)| results_of_read(&rules.conflict_policy.read(&set), ops, level))
             {
                 Err(error) if is_rejection(&error) => false,
                 results => results?.iter().fold(0, meridian_causal::results_digest) == *digest,

@@ -6,7 +6,7 @@ use meridian_storage::{Read, ScanCallback, StorageError};
 
 use super::*;
 use crate::api::field_selection::FieldSelection;
-use crate::limits::{MAP_UPDATE_FIELDS_MAX, SUBKEYS_SWEPT_MAX, WHOLE_MAP_FIELDS_MAX};
+use crate::limits::{SMALL_UPDATE_FIELDS_MAX, SUBKEYS_SWEPT_MAX, WHOLE_MAP_FIELDS_MAX};
 
 /// More fields than one log entry deletes or counts.
 const FIELDS: usize = SUBKEYS_SWEPT_MAX + 100;
@@ -40,7 +40,7 @@ impl Read for CountingRead<'_> {
 impl TestZone {
     fn change_all(&mut self, numbers: std::ops::Range<usize>, change: &FieldChange) {
         let names: Vec<String> = numbers.map(|number| format!("f{number:05}")).collect();
-        for names in names.chunks(MAP_UPDATE_FIELDS_MAX) {
+        for names in names.chunks(SMALL_UPDATE_FIELDS_MAX) {
             self.write_fields(
                 &names
                     .iter()

@@ -11,7 +11,7 @@ use rand::{Rng as _, SeedableRng as _};
 use super::*;
 use crate::api::field_selection::FieldSelection;
 use crate::collections::{Draft, MemoryMembers, Writer, results_of_read};
-use crate::limits::MAP_UPDATE_FIELDS_MAX;
+use crate::limits::{LARGE_WRITE_BYTES_MAX, MAP_UPDATE_FIELDS_MAX, SMALL_UPDATE_FIELDS_MAX};
 use CollectionKind::{List, Set, SortedSet};
 
 fn member(name: &str, score: f64) -> Member {
@@ -67,7 +67,7 @@ impl TestZone {
         let (_, set) = LogicalKeyReader::as_logged(&self.engine, SHARD_PREFIX)
             .load_stamped(b"k", Some(&selection))
             .unwrap();
-        results_of_read(&set, ops).unwrap()
+        results_of_read(&set, ops, self.meta().feature_level).unwrap()
     }
 
     fn indexed_members(&self, kind: CollectionKind) -> Vec<Member> {
@@ -451,4 +451,41 @@ fn a_write_with_a_failed_operation_has_no_effect() {
     assert_eq!(reason(field_changes(&[("b", put("1"))])), "WRONG_TYPE");
     assert_eq!(reason(Content::Add(1)), "WRONG_TYPE");
     assert_eq!(zone.visible_texts(), [r#"["a"]"#]);
+}
+
+fn is_too_large(outcome: WriteOutcome, zone: &mut TestZone) -> bool {
+    let response = crate::requests::respond::write_response(zone.new_op_id(), outcome);
+    response.is_err_and(|error| error.reason() == "TOO_LARGE")
+}
+
+#[test]
+fn large_write_is_rejected_until_the_log_has_its_feature_level() {
+    use crate::catalog::feature_level::FeatureLevel;
+
+    let names = Vec::from_iter((0..3000).map(|number| format!("f{number}")));
+    let fields = Vec::from_iter(names.iter().map(|name| (name.as_str(), put("1"))));
+    let members = change(List, [push(ListEnd::Back, &["a"; 3000])]);
+    let mut zone = TestZone::new(1);
+
+    for level in [FeatureLevel::LARGE_COLLECTIONS, FeatureLevel::LARGE_WRITES] {
+        zone.apply(vec![Op::RaiseLevel { level }]);
+        for (key, content) in [("map", field_changes(&fields)), ("list", members.clone())] {
+            let outcome = zone.write(key, content, WriteIntent::Blind);
+            let is_rejected = level < FeatureLevel::LARGE_WRITES;
+            assert_eq!(is_too_large(outcome, &mut zone), is_rejected, "{key}");
+        }
+    }
+    zone.check();
+}
+
+#[test]
+fn large_write_to_a_long_key_is_rejected_for_the_size_of_its_records() {
+    let (mut zone, key) = (TestZone::with_counters(1), "k".repeat(4096));
+    let too_many = LARGE_WRITE_BYTES_MAX / key.len();
+
+    for (count, is_rejected) in [(too_many, true), (SMALL_UPDATE_FIELDS_MAX, false)] {
+        let content = change(List, [push(ListEnd::Back, &vec!["a"; count])]);
+        let outcome = zone.write(&key, content, WriteIntent::Blind);
+        assert_eq!(is_too_large(outcome, &mut zone), is_rejected);
+    }
 }

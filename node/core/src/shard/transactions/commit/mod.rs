@@ -17,6 +17,8 @@
 
 mod two_phase;
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use meridian_causal::{CausalContext, Content, Dot, OpId, SiblingSet, TransactionTag};
 
@@ -27,11 +29,14 @@ use crate::api::transaction::{
     TransactionResult, TxnDecision,
 };
 use crate::api::write::Effect;
+use crate::catalog::feature_level::FeatureLevel;
 use crate::error::Error;
+use crate::limits::MEMBER_RESULTS_BYTES_MAX;
 use crate::log::two_phase::TransactOp;
 use crate::shard::applier::{Applier, LoadedKey};
 use crate::shard::records::damaged_values::needs_value;
 use crate::shard::transactions::conditions;
+use crate::shard::write_size::WriteSize;
 use crate::store::keys::{OpIdRecord, StoredResult};
 use crate::store::txn_records::IntentWrite;
 
@@ -234,7 +239,15 @@ impl Applier<'_, '_, '_> {
     /// versions that each replaces. The inner result is an error if one of the writes is rejected,
     /// for example because its condition fails.
     fn plan_branch(&self, branch: &[TransactionAction]) -> Result<Result<WritePlan, Error>, Error> {
-        let mut plan = WritePlan::new();
+        let level = self.meta.feature_level;
+        // A transaction neither returns nor stores the results of its writes.
+        let result_bytes_max = if level >= FeatureLevel::LARGE_WRITES {
+            usize::MAX
+        } else {
+            MEMBER_RESULTS_BYTES_MAX
+        };
+
+        let (mut plan, mut size) = (WritePlan::new(), WriteSize::new(level, branch.len()));
         for action in branch {
             let TransactionAction::Write {
                 key,
@@ -264,10 +277,14 @@ impl Applier<'_, '_, '_> {
             };
             let is_complete = without_value.is_none();
             let state = without_value.map_or_else(|| self.load_key(key), Ok)?;
-            write.content = match self.resolve_members(key, &state, intent, content)? {
-                Ok((content, _)) => content,
-                Err(error) => return Ok(Err(error.into())),
-            };
+            write.content =
+                match self.resolve_members(key, &state, intent, content, result_bytes_max)? {
+                    Ok((content, _)) => content,
+                    Err(error) => return Ok(Err(error.into())),
+                };
+            if let Err(error) = size.add(key, &write.content, state.subkeys) {
+                return Ok(Err(error));
+            }
             write.replaced = match self.plan_write(key, &state, intent, &write.content)? {
                 Ok(replaced) => replaced,
                 Err(error) => return Ok(Err(error.into())),
@@ -294,13 +311,20 @@ impl Applier<'_, '_, '_> {
         branch: &[TransactionAction],
         plan: &WritePlan,
     ) -> Result<Vec<SiblingSet>, Error> {
-        let read = |key: &Bytes| match plan.iter().find(|(write, _)| write.key == *key) {
+        let keys = keys_to_get(branch);
+        if keys.is_empty() {
+            return Ok(Vec::new());
+        }
+
+        // In reverse, so that the first write to a key remains.
+        let planned: BTreeMap<_, _> = plan.iter().rev().map(|one| (&one.0.key, one)).collect();
+        let read = |key: &Bytes| match planned.get(key) {
             Some((_, Some(state))) if state.subkeys.is_none() && state.damaged.is_empty() => {
                 Ok(state.set.clone())
             }
             found @ (Some(_) | None) => self.read_key(key, found.map(|(write, _)| write)),
         };
-        keys_to_get(branch).iter().map(read).collect()
+        keys.iter().map(read).collect()
     }
 
     /// Loads the sibling set that `write` changes. A delete does not read the value that it

@@ -1,5 +1,7 @@
 //! Applies the steps of a two-phase commit: prepare, decision and resolution.
 
+use std::collections::BTreeMap;
+
 use az::SaturatingAs;
 use bytes::Bytes;
 use meridian_causal::{CausalContext, Dot, OpId, SiblingSet, TransactionTag, parent_key};
@@ -93,8 +95,10 @@ impl Applier<'_, '_, '_> {
 
     fn build_vote(&self, intent: &TransactionIntent) -> Result<PrepareVote, Error> {
         let read = |keys: &[Bytes], writes: &[IntentWrite]| -> Result<Vec<SiblingSet>, Error> {
+            let first_writes = writes.iter().rev().map(|write| (&write.key, write));
+            let first_writes: BTreeMap<_, _> = first_writes.collect();
             keys.iter()
-                .map(|key| self.read_key(key, writes.iter().find(|write| write.key == *key)))
+                .map(|key| self.read_key(key, first_writes.get(key).copied()))
                 .collect()
         };
         Ok(PrepareVote {
