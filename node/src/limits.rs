@@ -250,6 +250,10 @@ pub(crate) const REDIS_SCRIPT_MATCH_WORK_MAX: usize = 1 << 28;
 /// fetched.
 pub(crate) const REDIS_SCRIPT_SCAN_KEYS_MIN: u32 = 256;
 
+/// Size of the operations on a collection above which a Redis transaction compares the key's stamp instead
+/// of their results. That conflicts with more writes, but the commit does not contain the operations twice.
+pub(crate) const REDIS_COMPARED_OPS_BYTES_MAX: usize = 128 << 10;
+
 /// Maximum total size of the values or key names that are read for a script in one batch, before
 /// its memory budget is checked.
 pub(crate) const REDIS_READ_BATCH_BYTES_MAX: usize = 8 << 20;
@@ -267,15 +271,15 @@ pub(crate) const REDIS_SCRIPT_REPLY_MAX: usize = 16 << 20;
 /// fetched in one batch.
 pub(crate) const REDIS_SPECULATION_TIME: Duration = Duration::from_millis(5);
 
-/// How much further than its real progress a Lua script may run speculatively, in time and in the number of pops from a
-/// collection. The rounds of reads for a loop of pops then grow with the logarithm of its length.
+/// How much further than its real progress a Lua script may run speculatively, in time and in the number of keys and
+/// pops. The rounds of reads for a loop then grow with the logarithm of its length.
 pub(crate) const REDIS_SPECULATION_FACTOR: u32 = 8;
 
 /// Maximum estimated size of the members that are read for the speculative pops of a Lua script, which it may not need.
 pub(crate) const REDIS_SPECULATION_BYTES_MAX: usize = 512 << 10;
 
 /// Maximum number of unfetched keys that a Lua script may access while it runs speculatively to
-/// discover which keys it needs.
+/// discover which keys it needs, unless its real progress allows more.
 pub(crate) const REDIS_SPECULATION_KEYS_MAX: usize = 256;
 
 /// Maximum total size of the scripts that a node caches in memory. Other scripts are read from the

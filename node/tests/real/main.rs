@@ -73,6 +73,7 @@ mod redis;
 mod redis_contention;
 #[cfg(test)]
 mod redis_guarantees;
+mod redis_large_writes;
 #[cfg(test)]
 mod redis_limits;
 #[cfg(test)]

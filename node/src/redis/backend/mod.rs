@@ -33,6 +33,7 @@ use meridian_proto::kv::v1 as kv;
 
 use crate::access::Permissions;
 use crate::convert::ApiError;
+use crate::limits::BATCH_OPERATIONS_MAX;
 use crate::service::CallContext;
 use crate::service::{KvService, ShardOp, WireResponse};
 use reorder_buffer::ResultReorderBuffer;
@@ -113,7 +114,9 @@ impl<'a> KeyspaceClient<'a> {
     /// take effect in order.
     pub(super) async fn execute_all(&self, ops: &[ShardOp]) -> Vec<OpResult> {
         let mut results = Vec::with_capacity(ops.len());
-        self.execute_each(ops, |result| results.push(result)).await;
+        for ops in ops.chunks(BATCH_OPERATIONS_MAX) {
+            self.execute_each(ops, |result| results.push(result)).await;
+        }
         results
     }
 
@@ -203,7 +206,7 @@ fn copies_for_retry<'a>(
     indexes: &[usize],
     results: impl Iterator<Item = (usize, &'a OpResult)>,
 ) -> Vec<ShardOp> {
-    let again = results.filter(|(index, _)| indexes.contains(index));
+    let again = results.filter(|(index, _)| indexes.binary_search(index).is_ok());
     let copies = again.filter_map(|(index, result)| {
         let op_id = result.as_ref().err()?.op_id.clone();
         ops.get(index).map(|op| op.with_op_id(op_id))

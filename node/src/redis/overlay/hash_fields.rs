@@ -10,7 +10,7 @@ use meridian_core::limits::{FIELD_READ_BYTES_MAX, FIELD_READ_FIELDS_MAX};
 
 use super::TxnOverlay;
 use super::key_change::{FieldChange, KeyChange, TtlChange};
-use super::stored_value::{HashFields, PartialHash, RedisValue, StoredValue};
+use super::stored_value::{HashFields, RedisValue, StoredValue};
 use crate::redis::protocol::errors;
 use crate::redis::protocol::reply::Reply;
 
@@ -85,20 +85,25 @@ impl TxnOverlay {
         key: &Bytes,
         values: BTreeMap<&Bytes, Option<&Bytes>>,
     ) -> Result<usize, Reply> {
-        let mut fields = Arc::unwrap_or_clone(self.named_fields(key, values.keys().copied())?);
-        let (mut changes, mut count) = (BTreeMap::new(), 0);
+        let fields = self.named_fields(key, values.keys().copied())?;
+        let (mut writes, mut count) = (Vec::new(), 0);
         for (name, value) in values {
             self.increments.forget_field(key, name);
-            if let Some(value) = value {
-                count += usize::from(fields.insert(name.clone(), value.clone()).is_none());
-                changes.insert(name.clone(), FieldChange::Put(value.clone()));
-            } else if fields.remove(name).is_some() {
-                count += 1;
-                changes.insert(name.clone(), FieldChange::Delete(true));
-            }
+            let exists = fields.contains_key(name);
+            count += usize::from(exists != value.is_some());
+            let change = value.map_or(FieldChange::Delete(true), |value| {
+                FieldChange::Put(value.clone())
+            });
+            writes.extend((exists || value.is_some()).then(|| FieldWrite {
+                name: name.clone(),
+                value: value.cloned(),
+                change,
+            }));
         }
-        if !changes.is_empty() {
-            self.change_fields(key, fields, changes);
+
+        drop(fields);
+        if !writes.is_empty() {
+            self.change_fields(key, writes);
         }
         Ok(count)
     }
@@ -109,12 +114,12 @@ impl TxnOverlay {
         name: &Bytes,
         by: i64,
     ) -> Result<i64, Reply> {
-        let mut fields = Arc::unwrap_or_clone(self.named_fields(key, [name])?);
-        let number = fields.get(name).map_or(Some(0), |text| parse_integer(text));
+        let text = self.named_fields(key, [name])?.get(name).cloned();
+        let number = text.map_or(Some(0), |text| parse_integer(&text));
         let number = number.ok_or_else(errors::field_not_a_number)?;
         let sum = number.checked_add(by).ok_or_else(errors::overflow)?;
+
         let text = Bytes::from(sum.to_string());
-        fields.insert(name.clone(), text.clone());
         let before = match self.changes.get(key) {
             Some(KeyChange::Fields { changes, .. }) => changes.get(name),
             _ => None,
@@ -124,74 +129,101 @@ impl TxnOverlay {
             Some(FieldChange::Add(before)) => {
                 FieldChange::Add(before.checked_add(by).ok_or_else(errors::overflow)?)
             }
-            Some(_) => FieldChange::Put(text),
+            Some(_) => FieldChange::Put(text.clone()),
         };
-        self.change_fields(key, fields, [(name.clone(), change)].into());
+
+        let write = FieldWrite {
+            name: name.clone(),
+            value: Some(text),
+            change,
+        };
+        self.change_fields(key, vec![write]);
         self.increments.record(key, Some(name.clone()), number);
         Ok(sum)
     }
 
-    /// Buffers `changes` to the hash at `key`. `fields` has its fields after the changes, as far
-    /// as they were read. The caller must already have looked up the key.
-    fn change_fields(
-        &mut self,
-        key: &Bytes,
-        fields: HashFields,
-        mut changes: BTreeMap<Bytes, FieldChange>,
-    ) {
-        let found = match self.values.get(key) {
+    /// Buffers `writes` to the hash at `key`, which the caller must already have looked up.
+    ///
+    /// The fields are changed in place. They would be copied if another reference to them existed, which
+    /// would make a loop of writes quadratic.
+    fn change_fields(&mut self, key: &Bytes, writes: Vec<FieldWrite>) {
+        let found = match self.values.remove(key) {
             Some(StoredValue::Present(found)) => Some(found),
-            _ => None,
+            Some(StoredValue::Absent | StoredValue::Conflict(_)) | None => None,
         };
-        let old_len = found
-            .and_then(|found| found.fields.as_ref())
-            .map_or(0, |old| old.len());
-        let partial = found.and_then(|found| found.partial.clone());
-        let partial = partial.map(|partial| PartialHash {
-            len: (partial.len + fields.len()).saturating_sub(old_len),
-            ..partial
-        });
-        let found = found.map(|found| found.expires_at_ms);
-        let is_empty = fields.is_empty() && partial.as_ref().is_none_or(|partial| partial.len == 0);
-        let value = RedisValue {
-            partial,
-            fields: Some(Arc::new(fields)),
-            ..RedisValue::string(Bytes::new(), found.flatten())
+        let mut delta = match self.changes.remove(key) {
+            None => Some((BTreeMap::new(), TtlChange::Keep)),
+            Some(KeyChange::Expire(at)) => Some((BTreeMap::new(), TtlChange::Set(at))),
+            Some(KeyChange::Fields { changes, ttl }) if found.is_some() => Some((changes, ttl)),
+            // The transaction has already deleted or replaced the stored value, so this is a new hash.
+            Some(_) => None,
         };
-        let change = match self.changes.get(key) {
-            None => KeyChange::Fields {
-                changes,
-                ttl: TtlChange::Keep,
-            },
-            Some(KeyChange::Expire(at)) => KeyChange::Fields {
-                changes,
-                ttl: TtlChange::Set(*at),
-            },
-            Some(KeyChange::Fields {
-                changes: before,
-                ttl: lasts,
-            }) if found.is_some() => {
-                let mut all = before.clone();
-                all.append(&mut changes);
-                KeyChange::Fields {
-                    changes: all,
-                    ttl: *lasts,
-                }
-            }
-            // The transaction has already deleted or replaced the stored value, so this is a new
-            // hash.
-            Some(_) if is_empty => KeyChange::Delete,
-            Some(_) => KeyChange::Put(value.clone()),
+        if found.is_none() {
+            self.resize_change(key, |_| 0);
+        }
+
+        let mut value = found.unwrap_or(RedisValue::string(Bytes::new(), None));
+        let fields = Arc::make_mut(value.fields.get_or_insert_default());
+        let old_len = fields.len();
+        for write in writes {
+            let (added, removed) = write.apply(fields, delta.as_mut().map(|(changes, _)| changes));
+            self.resize_change(key, |bytes| (bytes + added).saturating_sub(removed));
+        }
+        let mut len = fields.len();
+        if let Some(partial) = &mut value.partial {
+            partial.len = (partial.len + len).saturating_sub(old_len);
+            len = len.max(partial.len);
+        }
+
+        let change = match delta {
+            Some((changes, ttl)) => KeyChange::Fields { changes, ttl },
+            None if len == 0 => KeyChange::Delete,
+            None => KeyChange::Put(value.clone()),
         };
-        self.record_change(
-            key,
-            if is_empty {
-                StoredValue::Absent
-            } else {
-                StoredValue::Present(value)
-            },
-            change,
-        );
+        let stored = if len == 0 {
+            self.increments.forget_key(key);
+            StoredValue::Absent
+        } else {
+            StoredValue::Present(value)
+        };
+        self.members.forget(key);
+        self.values.insert(key.clone(), stored);
+        self.changes.insert(key.clone(), change);
+    }
+}
+
+/// A change to one field of a hash.
+struct FieldWrite {
+    name: Bytes,
+    /// The value afterwards, or `None` if the field is deleted.
+    value: Option<Bytes>,
+    change: FieldChange,
+}
+
+impl FieldWrite {
+    /// Applies the write to `fields`, and records it in `changes` unless the whole hash is written. Returns
+    /// the bytes that it adds to the commit, and those that it replaces there.
+    fn apply(
+        self,
+        fields: &mut HashFields,
+        changes: Option<&mut BTreeMap<Bytes, FieldChange>>,
+    ) -> (usize, usize) {
+        let name_bytes = self.name.len();
+        let field_bytes = |value: &Bytes| name_bytes + value.len();
+        let change_bytes = |change: &FieldChange| name_bytes + change.encoded_len();
+
+        let added = self.value.as_ref().map_or(0, field_bytes);
+        let replaced = match self.value {
+            Some(value) => fields.insert(self.name.clone(), value),
+            None => fields.remove(&self.name),
+        };
+        let Some(changes) = changes else {
+            return (added, replaced.as_ref().map_or(0, field_bytes));
+        };
+
+        let added = change_bytes(&self.change);
+        let replaced = changes.insert(self.name, self.change);
+        (added, replaced.as_ref().map_or(0, change_bytes))
     }
 }
 

@@ -21,9 +21,14 @@ use super::pop_guess::PopGuess;
 use super::{FieldRequest, RedisValue, StoredValue, TxnOverlay};
 use crate::convert::ApiError;
 use crate::convert::members::{ordered_op_from_wire, result_to_wire};
+use crate::limits::REDIS_COMPARED_OPS_BYTES_MAX;
 use crate::redis::commands::failure_reply;
 use crate::redis::protocol::errors;
 use crate::redis::protocol::reply::Reply;
+
+/// The bytes that the limit of a transaction counts for an operation and for a member, besides their content.
+const LOGGED_OP_BYTES: usize = 48;
+const LOGGED_MEMBER_BYTES: usize = 16;
 
 /// For each key, the operations that the store has evaluated, and their results.
 pub(in crate::redis) type FetchedResults =
@@ -33,6 +38,8 @@ pub(in crate::redis) type FetchedResults =
 #[derive(Debug, Default)]
 struct OperationLog {
     ops: Vec<kv::MemberOp>,
+    /// Their approximate size in a log entry.
+    bytes: usize,
     /// The digest of their results.
     digest: Bytes,
     /// Whether the store has not evaluated some of them, so that the results are provisional.
@@ -81,6 +88,13 @@ impl MemberState {
             ops: log.ops.clone(),
             digest: log.digest.clone(),
         })
+    }
+
+    /// Returns the keys whose operations are too large to repeat in a comparison.
+    pub(in crate::redis) fn heavily_used_keys(&self) -> impl Iterator<Item = &Bytes> {
+        let logs = self.logs.iter();
+        logs.filter(|(_, log)| log.bytes > REDIS_COMPARED_OPS_BYTES_MAX)
+            .map(|(key, _)| key)
     }
 
     pub(in crate::redis) fn has_blind_pushes(&self) -> bool {
@@ -215,6 +229,7 @@ impl TxnOverlay {
         });
         let fetched = fetched.and_then(|(_, results)| results.get(log.ops.len()).cloned());
         log.ops.push(op.clone());
+        log.bytes += op.encoded_len() + LOGGED_OP_BYTES + op.members.len() * LOGGED_MEMBER_BYTES;
         let result = match fetched {
             _ if is_absent => self.members.run_locally(key, op.clone())?,
             Some(result) => {
@@ -241,7 +256,7 @@ impl TxnOverlay {
             Some(StoredValue::Absent | StoredValue::Conflict(_)) | None => None,
         };
         let previous = self.changes.remove(key);
-        self.written_bytes += op.encoded_len() + previous.as_ref().map_or(key.len(), |_| 0);
+        self.resize_change(key, |bytes| bytes + op.encoded_len());
         let (mut ops, ttl) = match previous {
             // The transaction has emptied the collection, which removes its TTL.
             Some(KeyChange::Members { ops, .. }) if before.is_none() && size > 0 => {

@@ -68,6 +68,8 @@ pub(super) struct TxnOverlay {
     pub(super) reply_bytes: usize,
     /// The total size of the keys and values in the buffered changes.
     written_bytes: usize,
+    /// The share of each key in `written_bytes`.
+    key_bytes: BTreeMap<Bytes, usize>,
     /// The number of keys that commands accessed but that have not been fetched from the store. If
     /// it is not 0, the commands ran on incomplete data, so their outcome is provisional.
     unread_keys: usize,
@@ -255,26 +257,19 @@ impl TxnOverlay {
             expires_at_ms,
             ..found
         };
-        let change = match self.changes.get(key) {
+        match self.changes.get_mut(key) {
             None | Some(KeyChange::Expire(_) | KeyChange::Delete) => {
-                KeyChange::Expire(expires_at_ms)
+                let change = KeyChange::Expire(expires_at_ms);
+                return self.record_change(key, StoredValue::Present(value), change);
             }
-            Some(KeyChange::Add { by, .. }) => KeyChange::Add {
-                by: *by,
-                ttl: TtlChange::Set(expires_at_ms),
-            },
-            Some(KeyChange::Fields { changes, .. }) => KeyChange::Fields {
-                changes: changes.clone(),
-                ttl: TtlChange::Set(expires_at_ms),
-            },
-            Some(KeyChange::Members { ops, replaces, .. }) => KeyChange::Members {
-                ops: ops.clone(),
-                replaces: *replaces,
-                ttl: TtlChange::Set(expires_at_ms),
-            },
-            Some(KeyChange::Put(_)) => KeyChange::Put(value.clone()),
-        };
-        self.record_change(key, StoredValue::Present(value), change);
+            Some(
+                KeyChange::Add { ttl, .. }
+                | KeyChange::Fields { ttl, .. }
+                | KeyChange::Members { ttl, .. },
+            ) => *ttl = TtlChange::Set(expires_at_ms),
+            Some(KeyChange::Put(put)) => *put = value.clone(),
+        }
+        self.values.insert(key.clone(), StoredValue::Present(value));
     }
 
     fn record_change(&mut self, key: &Bytes, stored: StoredValue, change: KeyChange) {
@@ -285,10 +280,18 @@ impl TxnOverlay {
             self.members.forget(key);
         }
         self.values.insert(key.clone(), stored);
-        self.written_bytes += key.len() + change.value_bytes();
-        if let Some(before) = self.changes.insert(key.clone(), change) {
-            self.written_bytes -= key.len() + before.value_bytes();
-        }
+        self.resize_change(key, |_| change.value_bytes());
+        self.changes.insert(key.clone(), change);
+    }
+
+    /// Updates the size of the buffered change to `key`, given its size so far.
+    fn resize_change(&mut self, key: &Bytes, resize: impl FnOnce(usize) -> usize) {
+        let bytes = self.key_bytes.entry(key.clone()).or_insert_with(|| {
+            self.written_bytes += key.len();
+            0
+        });
+        let before = std::mem::replace(bytes, resize(*bytes));
+        self.written_bytes = self.written_bytes + *bytes - before;
     }
 
     pub(super) fn publish(&mut self, channel: &Bytes, payload: &Bytes) -> Result<Reply, Reply> {

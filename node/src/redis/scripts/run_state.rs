@@ -29,6 +29,8 @@ pub(super) struct ScriptRun {
     started_at: Instant,
     deadline: Cell<Instant>,
     steps: Cell<u64>,
+    /// The number of commands that ran before the first access to a key that has not been read.
+    real_commands: Cell<usize>,
     /// The reason why the script was aborted, such as an exceeded limit, or `None` if it may
     /// continue.
     abort_reason: RefCell<Option<String>>,
@@ -44,6 +46,7 @@ impl ScriptRun {
             started_at: Instant::now(),
             deadline: Cell::new(deadline),
             steps: Cell::new(0),
+            real_commands: Cell::new(0),
             abort_reason: RefCell::new(None),
         }
     }
@@ -112,8 +115,14 @@ impl ScriptRun {
                 REDIS_SPECULATION_TIME.max(self.started_at.elapsed() * REDIS_SPECULATION_FACTOR);
             let lookahead_end = Instant::now() + lookahead;
             self.deadline.set(self.deadline.get().min(lookahead_end));
+        } else {
+            self.real_commands.set(self.real_commands.get() + 1);
         }
-        if overlay.unread_keys() > REDIS_SPECULATION_KEYS_MAX || overlay.missing_listing.is_some() {
+
+        let unread_max = self.real_commands.get() * REDIS_SPECULATION_FACTOR as usize;
+        if overlay.unread_keys() > unread_max.max(REDIS_SPECULATION_KEYS_MAX)
+            || overlay.missing_listing.is_some()
+        {
             self.abort(|| {
                 "this run of the script was stopped so that the node can first load the keys that the script reads"
                     .to_owned()

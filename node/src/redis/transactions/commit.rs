@@ -40,7 +40,9 @@ impl KeyspaceClient<'_> {
         watched: &WatchedKeys,
     ) -> Result<CommitOutcome, Reply> {
         let compared = overlay.dependencies().iter().chain(watched.keys());
-        let compared: BTreeSet<&Bytes> = compared.collect();
+        let compared: BTreeSet<&Bytes> = compared
+            .chain(overlay.members.heavily_used_keys())
+            .collect();
         let (has_changes, is_mirror) = (overlay.has_changes(), self.mirror_read_level().is_some());
         // An unchanged key also has unchanged results.
         let results = overlay

@@ -165,7 +165,6 @@ impl ReadSet {
             if !results.is_empty() {
                 self.member_results
                     .insert(key.clone(), (Arc::clone(&request), results.into()));
-                self.check_memory()?;
             }
             let (mut stored, stamp) = into_entry(get);
             if let StoredValue::Present(RedisValue {
@@ -180,7 +179,10 @@ impl ReadSet {
                 self.check_memory()?;
             }
         }
-        Ok(())
+        if self.member_results.is_empty() {
+            return Ok(());
+        }
+        self.check_memory()
     }
 
     fn check_memory(&self) -> Result<(), Reply> {
