@@ -48,6 +48,7 @@ mod pubsub;
 mod reachability;
 mod rebuild;
 mod redis;
+mod redis_rejections;
 mod round_trips;
 mod run;
 mod script_files;

@@ -212,6 +212,13 @@ pub(crate) const REDIS_POP_OUTAGE_MAX: Duration = Duration::from_secs(10);
 /// The interval at which a blocked Redis client checks its keys with a linearizable read.
 pub(crate) const REDIS_POP_RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 
+/// How long the status reports a rejected Redis command. A worker that retries every few minutes stays in
+/// it, and the warning ends soon after the cause is fixed.
+pub(crate) const REDIS_REJECTION_REPORT_TIME: Duration = Duration::from_mins(10);
+
+/// Maximum number of kinds of rejected Redis commands in a node's status. The metrics have all of them.
+pub(crate) const REDIS_REJECTIONS_REPORTED_MAX: usize = 32;
+
 /// Maximum number of queued Redis transactions that join the batch of another. The scripts of a batch
 /// share one time limit.
 pub(crate) const REDIS_BATCH_FOLLOWERS_MAX: usize = 63;

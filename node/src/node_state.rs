@@ -30,6 +30,7 @@ use crate::metrics::Metrics;
 use crate::pubsub::PubSub;
 use crate::reachability::Reachability;
 use crate::rebuild::RebuildState;
+use crate::redis_rejections::RedisRejections;
 use crate::round_trips::RoundTrips;
 use crate::script_files::ScriptFiles;
 use crate::scrub::ScrubTracker;
@@ -109,6 +110,7 @@ pub(crate) struct NodeState {
     /// The registry through which watchers are woken when their shards change.
     pub(crate) change_notifier: Arc<ChangeNotifier>,
     pub(crate) pubsub: PubSub,
+    pub(crate) redis_rejections: RedisRejections,
     pub(crate) history: ConsoleHistory,
     pub(crate) script_files: Arc<ScriptFiles>,
     /// The latest progress of the catch-ups from the groups that this node leads.
@@ -137,6 +139,7 @@ impl NodeState {
             scrub: ScrubTracker::load(&config.data, config.scrub.interval_ms, clock.now().wall_ms),
             rebuild: RebuildState::load(&config.data),
             catch_ups: watch::Sender::default(),
+            redis_rejections: RedisRejections::default(),
             clock,
             reachability: Reachability::default(),
             round_trips: RoundTrips::default(),

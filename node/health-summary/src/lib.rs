@@ -33,6 +33,7 @@ mod format;
 mod node_problems;
 mod quorum_recovery;
 mod recovery_commands;
+mod redis_rejections;
 mod store_damage;
 #[cfg(test)]
 mod tests;
@@ -78,6 +79,7 @@ impl HealthSummary {
             view.nodes.iter().filter_map(|node| node.status),
         ));
         findings.extend(dead_nodes::returned_node_findings(&view));
+        findings.extend(redis_rejections::findings(&view));
         if findings
             .iter()
             .all(|finding| finding.severity < Severity::Bad)

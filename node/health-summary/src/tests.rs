@@ -537,3 +537,21 @@ fn slow_disk_and_excessive_round_trip_are_named() {
         "The round trip from zone a to zone c is 900 ms, above the supported 600 ms. Reads and writes are served normally.",
     );
 }
+
+#[test]
+fn redis_rejections_of_all_nodes_are_summed() {
+    let rejection = |command: &str, age_ms| pb::RedisRejection {
+        keyspace: "carts".into(),
+        reason: "POP_NOT_ALLOWED".into(),
+        command: command.into(),
+        count: 2,
+        age_ms,
+        remedy: "Alter it.".into(),
+    };
+    ClusterStatuses::healthy()
+        .with("a1", |status| status.redis_rejections.push(rejection("LPOP", 900)))
+        .with("b2", |status| status.redis_rejections.push(rejection("EVAL", 5)))
+        .expect_text(
+            "Keyspace carts could not serve 4 Redis commands (POP_NOT_ALLOWED), most recently EVAL. Other requests are served normally.",
+        );
+}

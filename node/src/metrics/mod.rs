@@ -127,6 +127,7 @@ pub(crate) struct Metrics {
     dead_nodes: Gauge,
     catch_up: catch_up::CatchUpMetrics,
     scrub: scrub::ScrubMetrics,
+    redis_rejections: Family<rejections::RedisRejectionLabels, Counter>,
     unreplaceable_replicas: Gauge,
     unwritable_shards: Gauge,
     disk_state: Gauge,
@@ -186,6 +187,7 @@ impl Metrics {
             dead_nodes: Gauge::default(),
             catch_up: catch_up::CatchUpMetrics::default(),
             scrub: scrub::ScrubMetrics::default(),
+            redis_rejections: Family::default(),
             unreplaceable_replicas: Gauge::default(),
             unwritable_shards: Gauge::default(),
             disk_state: Gauge::default(),
@@ -221,6 +223,11 @@ impl Metrics {
             "calls_denied",
             "Requests denied by authentication or authorization, by error reason",
             rejections.calls.clone(),
+        );
+        all.register(
+            "redis_commands_rejected",
+            "Redis commands that were rejected although Redis would run them, by keyspace and reason",
+            self.redis_rejections.clone(),
         );
         all.register_with_unit(
             "certificate_ends_timestamp",
@@ -508,6 +515,12 @@ impl Metrics {
     pub(crate) fn disk_space(&self) -> (u64, u64) {
         let (free, total) = (self.disk_free_bytes.get(), self.disk_size_bytes.get());
         (free.unsigned_abs(), total.unsigned_abs())
+    }
+
+    pub(crate) fn record_redis_rejection(&self, keyspace: &str, reason: &'static str) {
+        let keyspace = keyspace.to_owned();
+        let labels = rejections::RedisRejectionLabels { keyspace, reason };
+        self.redis_rejections.get_or_create(&labels).inc();
     }
 
     pub(crate) fn record_damage(&self) {

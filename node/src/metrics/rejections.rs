@@ -17,3 +17,10 @@ pub(crate) struct RejectionCounters {
     pub(crate) handshakes: Family<RejectionReason, Counter>,
     pub(crate) calls: Family<RejectionReason, Counter>,
 }
+
+/// The metric labels of a Redis command that the node has rejected although Redis would run it.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+pub(super) struct RedisRejectionLabels {
+    pub(super) keyspace: String,
+    pub(super) reason: &'static str,
+}

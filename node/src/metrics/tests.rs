@@ -29,6 +29,7 @@ fn sampled_metrics() -> Metrics {
     let metrics = Metrics::new(&rejections);
     metrics.record_request(RequestKind::Put, "ok", Duration::ZERO);
     metrics.record_dropped_in(1);
+    metrics.record_redis_rejection("a", "TOO_LARGE");
     let name = || "a".to_owned();
     let pair = ReplicationLabels {
         to: name(),

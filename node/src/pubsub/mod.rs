@@ -19,7 +19,7 @@ mod subscriptions;
 use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 pub(crate) use mailbox::{PubSubMailbox, size_bytes};
-pub(crate) use subscriptions::{Subscriber, Subscriptions, TopicKind};
+pub(crate) use subscriptions::{Subscriber, Subscriptions, TopicKind, is_notification_topic};
 
 /// A node's publish/subscribe state: its subscriptions and the messages received from other nodes.
 #[derive(Debug, Default)]

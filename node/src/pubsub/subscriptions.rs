@@ -27,6 +27,14 @@ pub(crate) trait Subscriber: Debug + Send + Sync {
     fn receive(&self, pattern: Option<&Bytes>, message: &Published);
 }
 
+/// The starts of the channels and patterns with which Redis clients subscribe to keyspace notifications.
+const NOTIFICATION_PREFIXES: [&[u8]; 3] = [b"__keyspace@", b"__keyevent@", b"__key*"];
+
+pub(crate) fn is_notification_topic(name: &[u8]) -> bool {
+    let mut prefixes = NOTIFICATION_PREFIXES.iter();
+    prefixes.any(|prefix| name.starts_with(prefix))
+}
+
 type SubscribersById = BTreeMap<u64, Arc<dyn Subscriber>>;
 
 /// The subscribers on this node, by channel and by pattern.
@@ -107,6 +115,18 @@ impl Subscriptions {
             .iter()
             .filter_map(|name| names.get_key_value(name));
         selected.map(to_wire).collect()
+    }
+
+    /// Returns whether a client waits for keyspace notifications, which are never sent.
+    pub(crate) fn has_notification_topic(&self) -> bool {
+        let has_any = |names: &BTreeMap<Bytes, SubscribersById>| {
+            let candidates =
+                names.range(Bytes::from_static(b"__key")..Bytes::from_static(b"__kez"));
+            candidates
+                .into_iter()
+                .any(|(name, _)| is_notification_topic(name))
+        };
+        has_any(&self.channels) || has_any(&self.patterns)
     }
 
     /// Returns the number of channels and the number of patterns that have subscribers.

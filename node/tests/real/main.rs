@@ -78,6 +78,7 @@ mod redis_large_writes;
 mod redis_limits;
 #[cfg(test)]
 mod redis_pubsub;
+mod redis_rejections;
 #[cfg(test)]
 mod redis_scripts;
 #[cfg(test)]

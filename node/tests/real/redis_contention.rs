@@ -130,7 +130,7 @@ async fn script_that_is_rejected_does_not_fail_the_others_of_its_batch() {
 
     let replies = run_everywhere(&cluster, |client| {
         let rejected = client.call(&["eval", &unsupported, "1", "n"]);
-        assert!(rejected.ends_with("nothing was done"), "{rejected}");
+        assert!(rejected.contains("nothing was done"), "{rejected}");
         client.call(&["eval", INCREMENT, "1", "n"])
     });
     assert_each_once(&replies, |number| format!(":{number}"));

@@ -63,7 +63,7 @@ async fn messages_are_published_only_on_commit_and_once_even_if_a_script_reruns(
     assert!(
         client
             .call(&["eval", flood, "0"])
-            .ends_with("nothing was done")
+            .contains("nothing was done")
     );
     let runs_thrice =
         "redis.call('publish', 'news', 'once') return redis.call('get', redis.call('get', 'a'))";

@@ -141,7 +141,7 @@ async fn runaway_scripts_neither_block_other_clients_nor_crash_the_node() {
             scope.spawn(move || {
                 let started = Instant::now();
                 let error = client.call(&["EVAL", script, "1", "a"]);
-                assert!(error.ends_with("nothing was done"), "{script}: {error}");
+                assert!(error.contains("nothing was done"), "{script}: {error}");
                 assert!(started.elapsed() < Duration::from_secs(20));
                 assert_eq!(client.request("ping"), "+PONG");
             });

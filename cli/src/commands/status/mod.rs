@@ -29,9 +29,10 @@ use crate::{human_format, json};
 use network_partitions::NodeConnectivity;
 use node_problems::{
     breaches_json, clock_skew_json, clock_skew_lines, degraded_json, disk_loss_json,
-    distant_zone_lines, distant_zones_json, keyspace_warnings, lock_waits_json, rejection_lines,
-    rejections_json, saturated_link_lines, saturated_links_json, slow_disk_lines,
-    stale_mirror_lines, stale_mirrors_json, unconnected_peers,
+    distant_zone_lines, distant_zones_json, keyspace_warnings, lock_waits_json,
+    redis_rejection_lines, redis_rejections_json, rejection_lines, rejections_json,
+    saturated_link_lines, saturated_links_json, slow_disk_lines, stale_mirror_lines,
+    stale_mirrors_json, unconnected_peers,
 };
 use replica_health::ReplicaHealth;
 
@@ -143,6 +144,7 @@ fn node_json((node, response): &NodeStatusResult, replicas: &ReplicaHealth) -> V
             "differences": status.differences,
             "refused": rejections_json(&status.refused),
             "refused_default_reads": rejections_json(&status.refused_default_reads),
+            "redis_rejections": redis_rejections_json(status),
             "disk": status.disk,
             "slow_disk_sync_us": status.slow_disk_sync_us,
             "copying_paused": super::copy_pauses::is_paused(status),
@@ -229,6 +231,7 @@ pub(super) fn status_text(topology: &wire::TopologyResponse, nodes: &[NodeStatus
     for (node, response) in nodes {
         if let Ok(status) = response {
             text.extend(rejection_lines(&node.node, status));
+            text.extend(redis_rejection_lines(&node.node, status));
             text.extend(stale_mirror_lines(&node.node, status));
             text.extend(saturated_link_lines(&node.node, status));
             text.extend(distant_zone_lines(&node.node, status));

@@ -95,6 +95,33 @@ pub(super) fn distant_zone_lines(node: &str, status: &wire::StatusResponse) -> V
     lines.collect()
 }
 
+pub(super) fn redis_rejections_json(status: &wire::StatusResponse) -> Vec<Value> {
+    let rejections = status.redis_rejections.iter().map(|rejection| {
+        json!({
+            "keyspace": rejection.keyspace,
+            "reason": rejection.reason,
+            "command": rejection.command,
+            "count": rejection.count,
+            "age_ms": rejection.age_ms,
+            "remedy": rejection.remedy,
+        })
+    });
+    rejections.collect()
+}
+
+/// Returns a line for each keyspace and reason for which the node has recently rejected Redis commands.
+pub(super) fn redis_rejection_lines(node: &str, status: &wire::StatusResponse) -> Vec<String> {
+    let lines = status.redis_rejections.iter().map(|rejection| {
+        let count = human_format::pluralize(rejection.count, "Redis command", "Redis commands");
+        let age = human_format::age(Duration::from_millis(rejection.age_ms));
+        format!(
+            "\n{node}: keyspace {} could not serve {count} ({}), most recently {} {age} ago. {}",
+            rejection.keyspace, rejection.reason, rejection.command, rejection.remedy
+        )
+    });
+    lines.collect()
+}
+
 /// Returns a line if the node's disk is much slower than those of its peers.
 pub(super) fn slow_disk_lines(node: &str, status: &wire::StatusResponse) -> Vec<String> {
     let ms = status.slow_disk_sync_us.map(|us| us / 1_000);

@@ -245,8 +245,8 @@ impl KeyspaceClient<'_> {
                 keys.push(key);
             }
             if bytes > bytes_max {
-                let message = "ERR too many matching keys for one reply; use SCAN";
-                return Err(Reply::error(message));
+                let message = "too many matching keys for one reply; use SCAN";
+                return Err(errors::too_large(message));
             }
             scan.page_token = page.next_page_token;
             if scan.page_token.is_empty() {

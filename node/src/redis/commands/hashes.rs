@@ -146,8 +146,8 @@ pub(super) fn hrandfield(overlay: &mut TxnOverlay, args: CommandArgs<'_>) -> Res
         count.is_some_and(|count| count < 0),
     );
     if allows_repeats && wanted > FIELD_READ_FIELDS_MAX {
-        return Err(Reply::error(format!(
-            "ERR value is out of range: a reply has at most {FIELD_READ_FIELDS_MAX} fields"
+        return Err(errors::too_large(format!(
+            "value is out of range: a reply has at most {FIELD_READ_FIELDS_MAX} fields"
         )));
     }
     let (mut remaining, mut picked): (Vec<_>, Vec<_>) = (fields.iter().collect(), Vec::new());

@@ -62,8 +62,8 @@ pub(super) fn copy(overlay: &mut TxnOverlay, args: CommandArgs<'_>) -> Result<Re
         [] => false,
         [option] if is_keyword(option, "REPLACE") => true,
         [option, ..] if is_keyword(option, "DB") => {
-            let message = "ERR COPY to another database is not supported; omit the DB option";
-            return Err(Reply::error(message));
+            let message = "COPY to another database is not supported; omit the DB option";
+            return Err(errors::unsupported(message));
         }
         _ => return Err(errors::syntax()),
     };

@@ -114,6 +114,9 @@ pub(super) fn strlen(overlay: &mut TxnOverlay, args: CommandArgs<'_>) -> Result<
     }
 }
 
+/// The size of the longest string in Redis.
+const REDIS_STRING_BYTES_MAX: usize = 512 << 20;
+
 /// Writes `text` into the key's string at `offset`, and returns the new length. The key keeps its
 /// TTL.
 fn write_at(
@@ -130,9 +133,12 @@ fn write_at(
     }
     let end = offset.saturating_add(text.len());
     if end > VALUE_SIZE_BYTES_MAX {
-        return Err(Reply::error(
-            "ERR string exceeds maximum allowed size (proto-max-bulk-len)",
-        ));
+        let message = "string exceeds maximum allowed size (proto-max-bulk-len)";
+        return Err(if end > REDIS_STRING_BYTES_MAX {
+            Reply::error(format!("ERR {message}"))
+        } else {
+            errors::too_large(message)
+        });
     }
     let mut after = BytesMut::from(&before[..]);
     after.resize(end.max(before.len()), 0);

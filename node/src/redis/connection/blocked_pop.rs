@@ -39,6 +39,7 @@ impl PopQueues {
 
 /// A command that has not found an element yet.
 pub(super) struct BlockedPop {
+    pub(super) name: &'static str,
     pub(super) command: BlockingPop,
     /// The same command as a step of a transaction, in which it does not block.
     pub(super) step: TxnStep,
@@ -52,11 +53,12 @@ pub(super) struct BlockedPop {
 }
 
 impl BlockedPop {
-    pub(super) fn new(command: BlockingPop, step: TxnStep) -> Self {
+    pub(super) fn new(name: &'static str, command: BlockingPop, step: TxnStep) -> Self {
         let deadline = command
             .timeout
             .and_then(|timeout| Instant::now().checked_add(timeout));
         Self {
+            name,
             command,
             step,
             deadline,

@@ -1,6 +1,8 @@
 //! Batches of pipelined commands that each map to a single operation (the fast path). A batch's
 //! operations are sent to the `KvService` together.
 
+use bytes::Bytes;
+
 use super::fast_path::{FastPathCommand, ReplyFormat};
 use crate::service::ShardOp;
 
@@ -9,10 +11,13 @@ use crate::service::ShardOp;
 pub(in crate::redis) struct FastPathBatch {
     pub(in crate::redis) ops: Vec<ShardOp>,
     pub(super) formats: Vec<ReplyFormat>,
+    /// The name of each command.
+    pub(super) names: Vec<Bytes>,
 }
 
 impl FastPathBatch {
-    pub(super) fn push(&mut self, command: FastPathCommand) {
+    pub(super) fn push(&mut self, name: Bytes, command: FastPathCommand) {
+        self.names.push(name);
         self.ops.push(command.op);
         self.formats.push(command.format);
     }
@@ -45,7 +50,7 @@ mod tests {
     fn batch(ops: Vec<ShardOp>) -> FastPathBatch {
         FastPathBatch {
             ops,
-            formats: Vec::new(),
+            ..FastPathBatch::default()
         }
     }
 

@@ -14,9 +14,11 @@
 //! | `key_chunks` | splits commands with very many keys |
 //! | `blocked_pop`, `pop_polling`, `range_removal` | commands that wait for an element; removals that need several writes |
 //! | `handshake_commands`, `standalone_commands` | commands that act on the connection or on an entire keyspace |
+//! | `command_replies` | notices the replies that reject what Redis would run |
 //! | `reply_queue` | the replies that the client has not read yet |
 
 pub(super) mod blocked_pop;
+mod command_replies;
 mod fast_path;
 mod fast_path_batch;
 mod handshake_commands;
@@ -162,8 +164,9 @@ impl CommandLoop<'_> {
             self.wait_for_capacity().await?;
             self.session.execute_next(&mut commands).await?;
             if let Some(blocked) = self.session.blocked.take() {
+                let name = blocked.name;
                 let reply = Box::pin(self.pop_or_wait(blocked)).await?;
-                self.session.send_reply(&reply);
+                self.session.send_command_reply(name.as_bytes(), &reply);
             }
         }
         if http.is_some() {

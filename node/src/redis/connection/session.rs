@@ -162,17 +162,19 @@ impl RedisSession {
                 return (batch, Some(fast));
             }
             reads_left -= usize::from(!fast.op.is_write());
-            batch.push(fast);
-            commands.pop_front();
+            let name = commands
+                .pop_front()
+                .and_then(|command| command.args.into_iter().next());
+            batch.push(name.unwrap_or_default(), fast);
         }
         (batch, None)
     }
 
     async fn execute_batch(&mut self, batch: FastPathBatch) {
         let (mut last_write, mut bytes) = (None, 0);
-        let mut pending = batch.ops.iter().zip(&batch.formats);
+        let mut pending = batch.ops.iter().zip(&batch.formats).zip(&batch.names);
         let on_result = |result: OpResult| {
-            let Some((op, format)) = pending.next() else {
+            let Some(((op, format), name)) = pending.next() else {
                 return;
             };
             last_write = LastWrite::from_result(op, &result).or(last_write.take());
@@ -180,7 +182,7 @@ impl RedisSession {
             if let Reply::Bulk(value) = &reply {
                 bytes += value.len();
             }
-            self.send_reply(&reply);
+            self.send_command_reply(name, &reply);
         };
         self.backend().execute_each(&batch.ops, on_result).await;
         let reads = batch.ops.iter().filter(|op| !op.is_write()).count();
@@ -191,13 +193,14 @@ impl RedisSession {
     /// Executes `command` by its general implementation. `fallback` is the same command as a single
     /// operation, which cannot conflict.
     async fn execute_command(&mut self, command: ParsedCommand, fallback: Option<FastPathCommand>) {
+        let name = command.args.first().cloned().unwrap_or_default();
         let result = match self.validate_command(&command) {
             Ok(spec) => self.dispatch(spec, command.args).await,
             Err(error) => Err(error),
         };
         if let Some(fast) = fallback.filter(|_| result.as_ref().is_err_and(errors::is_contended)) {
             let mut batch = FastPathBatch::default();
-            batch.push(fast);
+            batch.push(name, fast);
             return Box::pin(self.execute_batch(batch)).await;
         }
 
@@ -205,7 +208,7 @@ impl RedisSession {
             queued.is_aborted |= result.is_err();
         }
         if let Ok(Some(reply)) | Err(reply) = result {
-            self.send_reply(&reply);
+            self.send_command_reply(&name, &reply);
         }
     }
 
@@ -246,7 +249,7 @@ impl RedisSession {
         spec: &CommandSpec,
         args: Vec<Bytes>,
     ) -> Result<Option<Reply>, Reply> {
-        let not_in_multi = || Reply::error("ERR Command not allowed inside a transaction");
+        let not_in_multi = || errors::unsupported("Command not allowed inside a transaction");
         let step = match spec.handler {
             CommandHandler::Data(keys, run) => {
                 if self.queued.is_none()
@@ -292,13 +295,17 @@ impl RedisSession {
     /// Executes a data command outside `MULTI`. Returns `None` for a blocking pop, which is left in `blocked`.
     async fn run_data_command(
         &mut self,
-        name: &str,
+        name: &'static str,
         args: Vec<Bytes>,
         keys: KeySpec,
         run: CommandFn,
     ) -> Result<Option<Reply>, Reply> {
         if let Some(command) = BlockingPop::parse(name, CommandArgs(&args))? {
-            self.blocked = Some(BlockedPop::new(command, TxnStep::Data { args, keys, run }));
+            self.blocked = Some(BlockedPop::new(
+                name,
+                command,
+                TxnStep::Data { args, keys, run },
+            ));
             return Ok(None);
         }
         if let Some(MemberCommand { mut ops, format }) =

@@ -67,14 +67,21 @@ impl RedisSession {
     }
 
     fn select(&mut self, database: &Bytes) -> Result<(), Reply> {
-        let database = usize::try_from(arguments::parse_integer(database)?).ok();
-        let database = database.filter(|database| self.frontend.keyspace(*database).is_some());
-        let database = database.ok_or_else(|| Reply::error("ERR DB index is out of range"))?;
+        let database = match usize::try_from(arguments::parse_integer(database)?) {
+            Ok(database) if self.frontend.keyspace(database).is_some() => database,
+            // Redis has 16 databases by default.
+            Ok(..16) => {
+                let message = "ERR DB index is out of range (DATABASE_NOT_CONFIGURED)";
+                return Err(Reply::error(message));
+            }
+            Ok(_) | Err(_) => return Err(Reply::error("ERR DB index is out of range")),
+        };
+
         if database != self.database {
             if !self.watched.is_empty() {
                 let message =
-                    "ERR cannot select another database while keys are watched; send UNWATCH first";
-                return Err(Reply::error(message));
+                    "cannot select another database while keys are watched; send UNWATCH first";
+                return Err(errors::unsupported(message));
             }
             self.database = database;
             self.last_write = None;

@@ -8,6 +8,7 @@ use crate::glob;
 use crate::redis::commands::{self, CommandHandler, KeySpec};
 use crate::redis::protocol::arguments::is_keyword;
 use crate::redis::protocol::reply::Reply;
+use crate::redis::protocol::{errors, unsupported};
 
 /// The Redis version whose commands Meridian implements. Clients use it to decide which commands
 /// they send.
@@ -16,15 +17,15 @@ pub(in crate::redis) const REDIS_VERSION: &str = "7.2.0";
 /// Handles `CONFIG GET pattern …`. Only the settings that clients are known to check are reported.
 pub(in crate::redis) fn config(args: &[Bytes], databases: usize) -> Result<Reply, Reply> {
     let [_, subcommand, patterns @ ..] = args else {
-        return Err(crate::redis::protocol::errors::arity("config"));
+        return Err(errors::arity("config"));
     };
     if !is_keyword(subcommand, "GET") {
         let message =
-            "ERR only CONFIG GET is supported; change settings in the node's configuration file";
-        return Ok(Reply::error(message));
+            "only CONFIG GET is supported; change settings in the node's configuration file";
+        return Ok(errors::unsupported(message));
     }
     if patterns.is_empty() {
-        return Err(crate::redis::protocol::errors::arity("config|get"));
+        return Err(errors::arity("config|get"));
     }
     let databases = databases.to_string();
     let settings = [
@@ -95,13 +96,17 @@ pub(in crate::redis) fn subcommand_error(
     known: &[&str],
 ) -> Reply {
     if let Some(known) = known.iter().find(|known| is_keyword(subcommand, known)) {
-        return crate::redis::protocol::errors::arity(&format!("{command}|{known}"));
+        return errors::arity(&format!("{command}|{known}"));
     }
     let command = command.to_ascii_uppercase();
-    Reply::error(format!(
-        "ERR unknown subcommand '{}'. Meridian supports only some {command} subcommands.",
+    let message = format!(
+        "unknown subcommand '{}'. Meridian supports only some {command} subcommands.",
         subcommand.escape_ascii()
-    ))
+    );
+    if unsupported::is_subcommand(subcommand) {
+        return errors::unsupported(message);
+    }
+    Reply::error(format!("ERR {message}"))
 }
 
 /// Returns the `COMMAND` entry of one command: its name, arity, flags, and key positions (first,

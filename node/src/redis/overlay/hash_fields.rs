@@ -28,8 +28,8 @@ impl TxnOverlay {
         let found = self.any_value(key)?;
         let partial = found.as_ref().and_then(|found| found.partial.as_ref());
         if partial.is_some_and(|partial| partial.request.wants_all) {
-            return Err(Reply::error(format!(
-                "ERR the hash has more than {FIELD_READ_FIELDS_MAX} fields or {FIELD_READ_BYTES_MAX} bytes, which is too large for this command; \
+            return Err(errors::too_large(format!(
+                "the hash has more than {FIELD_READ_FIELDS_MAX} fields or {FIELD_READ_BYTES_MAX} bytes, which is too large for this command; \
                  read it with HSCAN"
             )));
         }

@@ -16,8 +16,8 @@ pub(in crate::redis) fn parse_integer(argument: &[u8]) -> Result<i64, Reply> {
 pub(in crate::redis) fn check_pattern(argument: &Bytes) -> Result<&Bytes, Reply> {
     if argument.len() > REDIS_PATTERN_BYTES_MAX {
         let message =
-            format!("ERR pattern is longer than the limit of {REDIS_PATTERN_BYTES_MAX} bytes");
-        return Err(Reply::error(message));
+            format!("pattern is longer than the limit of {REDIS_PATTERN_BYTES_MAX} bytes");
+        return Err(errors::too_large(message));
     }
     Ok(argument)
 }

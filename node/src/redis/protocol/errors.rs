@@ -7,11 +7,13 @@
 //! may have taken effect           retried with the same op id; then UNKNOWN
 //! ```
 //!
+//! An `ERR` that Redis would not return ends with a reason in parentheses, by which it is counted.
+//!
 //! No client retries automatically after either of these words. Redis's own words for the first
 //! case (`LOADING`, `TRYAGAIN`, `CLUSTERDOWN`) are avoided, because some clients then resend the
 //! entire pipeline, which applies its successful commands a second time.
 
-use std::fmt::Write as _;
+use std::fmt::{Display, Write as _};
 
 use bytes::Bytes;
 use meridian_proto::kv::v1 as kv;
@@ -58,8 +60,23 @@ pub(in crate::redis) fn arity(command: &str) -> Reply {
 
 pub(in crate::redis) fn too_long(bytes: usize, limit: usize) -> Reply {
     Reply::error(format!(
-        "ERR an argument of {bytes} bytes is too large for a key or value (values are limited to {limit} bytes)"
+        "ERR an argument of {bytes} bytes is too large for a key or value (values are limited to {limit} bytes) (VALUE_TOO_LARGE)"
     ))
+}
+
+/// Returns the error for a limit that Redis does not have.
+pub(in crate::redis) fn too_large(message: impl Display) -> Reply {
+    Reply::error(format!("ERR {message} (TOO_LARGE)"))
+}
+
+/// Returns the error for a command or an option that only Redis has.
+pub(in crate::redis) fn unsupported(message: impl Display) -> Reply {
+    Reply::error(format!("ERR {message} (COMMAND_UNSUPPORTED)"))
+}
+
+/// Returns the error for a script that was stopped because of `reason`.
+pub(in crate::redis) fn script_limit(reason: impl Display) -> Reply {
+    Reply::error(format!("ERR {reason}; nothing was done (SCRIPT_LIMIT)"))
 }
 
 pub(in crate::redis) fn script_memory() -> String {
@@ -116,9 +133,11 @@ pub(in crate::redis) fn unknown_command(args: &[Bytes]) -> Reply {
         // Writing to a `String` cannot fail.
         let _written = write!(arguments, "'{}' ", truncate(arg));
     }
-    Reply::error(format!(
-        "ERR unknown command '{name}', with args beginning with: {arguments}"
-    ))
+    let message = format!("unknown command '{name}', with args beginning with: {arguments}");
+    if super::unsupported::command(name.as_bytes()).is_some() {
+        return unsupported(message.trim_end());
+    }
+    Reply::error(format!("ERR {message}"))
 }
 
 /// Converts an error from the `KvService`, either a rejection or an unknown outcome, into a Redis

@@ -15,3 +15,4 @@ pub(super) mod inline_commands;
 pub(super) mod output_buffer;
 pub(super) mod reply;
 pub(super) mod resp_parser;
+pub(super) mod unsupported;

@@ -11,14 +11,16 @@ use meridian_proto::peer::v1::SubscribedRequest;
 use super::permissions;
 use super::subscriptions::{SessionSubscriptions, SubscriberHandle};
 use crate::limits::{BATCH_OPERATIONS_MAX, PATTERNS_MAX, SUBSCRIPTIONS_MAX};
-use crate::pubsub::TopicKind;
+use crate::pubsub::{TopicKind, is_notification_topic};
 use crate::redis::commands::{
     CommandArgs, CommandHandler, CommandSpec, LocalCommand, StandaloneCommand, SubscribeCommand,
 };
 use crate::redis::connection::session::RedisSession;
 use crate::redis::introspection::server_commands;
 use crate::redis::protocol::arguments::is_keyword;
+use crate::redis::protocol::errors;
 use crate::redis::protocol::reply::{Reply, RespVersion};
+use crate::redis_rejections::Cause;
 
 impl RedisSession {
     /// Returns whether the connection is restricted to subscription commands. This applies to a
@@ -71,6 +73,9 @@ impl RedisSession {
         match command {
             SubscribeCommand::Add => {
                 result = self.subscribe(&mut subscriptions, topic, names, confirm);
+                if result.is_ok() && names.iter().any(|name| is_notification_topic(name)) {
+                    self.record_rejection(&kind, Cause::NOTIFICATIONS, "");
+                }
             }
             SubscribeCommand::Remove => unsubscribe(&mut subscriptions, topic, names, confirm),
         }
@@ -102,8 +107,8 @@ impl RedisSession {
         self.authorize_subscriptions(topic, names)?;
         let mut registry = subscriptions.listener.node.pubsub.subscriptions_mut();
         if !registry.has_capacity(topic, names) {
-            return Err(Reply::error(format!(
-                "ERR this would exceed the node's limit of {SUBSCRIPTIONS_MAX} subscriptions or {PATTERNS_MAX} patterns; no \
+            return Err(errors::too_large(format!(
+                "this would exceed the node's limit of {SUBSCRIPTIONS_MAX} subscriptions or {PATTERNS_MAX} patterns; no \
                  subscription was added"
             )));
         }
@@ -218,8 +223,8 @@ impl RedisSession {
 
     async fn count_subscribers(&self, names: &[Bytes]) -> Result<Reply, Reply> {
         if names.len() > BATCH_OPERATIONS_MAX {
-            return Err(Reply::error(format!(
-                "ERR cannot count the subscribers of more than {BATCH_OPERATIONS_MAX} channels in one command"
+            return Err(errors::too_large(format!(
+                "cannot count the subscribers of more than {BATCH_OPERATIONS_MAX} channels in one command"
             )));
         }
         self.authorize_subscriptions(TopicKind::Channel, names)?;

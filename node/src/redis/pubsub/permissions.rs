@@ -40,8 +40,8 @@ pub(super) fn authorize(
     name: &[u8],
 ) -> Result<(), Reply> {
     if name.len() > CHANNEL_BYTES_MAX {
-        return Err(Reply::error(format!(
-            "ERR channel name or pattern is longer than the limit of {CHANNEL_BYTES_MAX} bytes"
+        return Err(errors::too_large(format!(
+            "channel name or pattern is longer than the limit of {CHANNEL_BYTES_MAX} bytes"
         )));
     }
     let catalog = service.calls.shared.catalog();

@@ -141,8 +141,14 @@ impl ScriptRun {
             .unsupported
             .take()
             .filter(|_| matches!(reply, Reply::Error(_)));
-        if let Some(reason) = self.abort_reason.take().or(unsupported) {
-            let error = Reply::error(format!("ERR {reason}; nothing was done"));
+        let unsupported =
+            unsupported.map(|reason| errors::unsupported(format!("{reason}; nothing was done")));
+        if let Some(error) = self
+            .abort_reason
+            .take()
+            .map(errors::script_limit)
+            .or(unsupported)
+        {
             overlay.abort_error = Some(error);
         }
         (overlay, reply)

@@ -399,9 +399,8 @@ impl OptimisticTransaction<'_> {
         self.needed_keys.add_values(&missing.with_values);
         if self.needed_keys.all.len() > TRANSACTION_OPERATIONS_MAX {
             let limit = TRANSACTION_OPERATIONS_MAX;
-            let message =
-                format!("ERR a transaction can use at most {limit} keys; nothing was done");
-            return Err(Reply::error(message));
+            let message = format!("a transaction can use at most {limit} keys; nothing was done");
+            return Err(errors::too_large(message));
         }
         Ok(missing)
     }

@@ -198,8 +198,7 @@ impl ReadSet {
             )
             .sum();
         if bytes > REDIS_SCRIPT_MEMORY_MAX {
-            let message = errors::script_memory();
-            return Err(Reply::error(format!("ERR {message}; nothing was done")));
+            return Err(errors::script_limit(errors::script_memory()));
         }
         Ok(())
     }

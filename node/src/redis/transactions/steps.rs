@@ -11,6 +11,7 @@ use meridian_proto::peer::v1::Published;
 
 use crate::redis::commands::{self, CommandArgs, CommandFn, CommandHandler, KeySpec};
 use crate::redis::overlay::TxnOverlay;
+use crate::redis::protocol::errors;
 use crate::redis::protocol::reply::Reply;
 use crate::redis::pubsub::Publisher;
 use crate::redis::scripts::{ScriptCall, vm};
@@ -100,8 +101,8 @@ impl QueuedTransaction {
     pub(in crate::redis) fn enqueue(&mut self, step: TxnStep) -> Result<Reply, Reply> {
         if self.steps.len() >= TRANSACTION_OPERATIONS_MAX {
             let limit = TRANSACTION_OPERATIONS_MAX;
-            let message = format!("ERR a transaction can contain at most {limit} commands");
-            return Err(Reply::error(message));
+            let message = format!("a transaction can contain at most {limit} commands");
+            return Err(errors::too_large(message));
         }
         self.steps.push(step);
         Ok(Reply::Status("QUEUED"))

@@ -100,6 +100,7 @@ impl AdminService {
             catch_ups: shared.catch_ups.borrow().clone(),
             distant_zones: distant_zones(shared, &catalog),
             slow_disk_sync_us: shared.disk_latency.slow_sync_us(),
+            redis_rejections: redis_rejections(shared),
             stale_mirrors: mirrors.iter().filter_map(stale_mirror_to_wire).collect(),
         }
     }
@@ -142,6 +143,11 @@ impl AdminService {
             None => health.describe_rejection(catalog),
         }
     }
+}
+
+fn redis_rejections(shared: &NodeState) -> Vec<pb::RedisRejection> {
+    let has_subscribers = shared.pubsub.subscriptions().has_notification_topic();
+    shared.redis_rejections.report(has_subscribers)
 }
 
 fn distant_zones(shared: &NodeState, catalog: &Catalog) -> Vec<pb::DistantZone> {
