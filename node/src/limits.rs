@@ -200,17 +200,24 @@ pub(crate) const PEER_RESPONSE_BYTES_MAX: usize =
 /// calls bypass the pacing of the links between zones.
 pub(crate) const REDIS_FORWARD_BYTES_MAX: usize = 256 << 10;
 
-/// The first and the longest interval at which a blocked Redis client, such as one in `BRPOP`, polls a
-/// replica in its zone. The longest bounds the delay of a job that arrives in an idle queue.
-pub(crate) const REDIS_POP_POLL_INTERVAL_MIN: Duration = Duration::from_millis(2);
-pub(crate) const REDIS_POP_POLL_INTERVAL_MAX: Duration = Duration::from_millis(50);
+/// The shortest and the longest interval at which a shard is asked for changed keys while clients wait for
+/// some. The longest bounds the delay of a job that arrives in an idle queue on a busy shard.
+pub(crate) const KEY_WAIT_PAUSE_MIN: Duration = Duration::from_millis(2);
+pub(crate) const KEY_WAIT_PAUSE_MAX: Duration = Duration::from_millis(32);
+
+/// The interval at which the shard's leader is asked too. It bounds that delay if the local replica is cut off.
+pub(crate) const KEY_WAIT_LEADER_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The delay before a blocked Redis client retries a pop that has failed without effect.
+pub(crate) const REDIS_POP_RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// How long a blocked Redis client keeps waiting while its pops fail without effect. It outlasts an
 /// election, and most workers exit at the first error.
 pub(crate) const REDIS_POP_OUTAGE_MAX: Duration = Duration::from_secs(10);
 
-/// The interval at which a blocked Redis client checks its keys with a linearizable read.
-pub(crate) const REDIS_POP_RECHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The interval at which a blocked Redis client checks its keys without being woken, which also applies
+/// changes of its permissions.
+pub(crate) const REDIS_POP_RECHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// How long the status reports a rejected Redis command. A worker that retries every few minutes stays in
 /// it, and the warning ends soon after the cause is fixed.

@@ -43,7 +43,7 @@ use crate::access::{PasswordService, UserDirectory};
 use crate::connections::{LimitedListener, wait_for_shutdown};
 use crate::limits::{REDIS_ANSWER_DEFAULT, REDIS_ANSWER_ROUND_TRIPS};
 use crate::links::log_limiter::LogLimiter;
-use crate::service::KvService;
+use crate::service::{KeyWaiters, KvService};
 use crate::task::AbortOnDrop;
 use backend::scan_cursors::ScanCursors;
 use introspection::key_count_cache::KeyCountCache;
@@ -65,6 +65,7 @@ pub(crate) struct RedisFrontend {
     times: UniqueTimestamps,
     hot_keys: HotKeys,
     pop_queues: connection::blocked_pop::PopQueues,
+    key_waiters: Arc<KeyWaiters>,
     batch_queue: Arc<BatchQueue>,
     next_client_id: AtomicU64,
     open_connections: AtomicUsize,
@@ -108,6 +109,7 @@ impl RedisFrontend {
             times: UniqueTimestamps::default(),
             hot_keys: HotKeys::default(),
             pop_queues: connection::blocked_pop::PopQueues::default(),
+            key_waiters: Arc::default(),
             batch_queue: Arc::default(),
             next_client_id: AtomicU64::new(1),
             open_connections: AtomicUsize::new(0),

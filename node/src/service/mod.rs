@@ -31,7 +31,7 @@ use crate::core_client::CoreClient;
 
 pub(crate) use client_api::dispatch::{ShardOp, WireResponse, fresh_op_id};
 pub(crate) use readers::ReadersService;
-pub(crate) use watch::RemoteShardPollers;
+pub(crate) use watch::{ChangeSeen, KeyWaiters, RemoteShardPollers};
 
 /// Returns the current permissions of the principal that sent `request`.
 fn permissions_of<T>(request: &Request<T>) -> Arc<Permissions> {

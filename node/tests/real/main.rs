@@ -70,14 +70,18 @@ mod rebuilds;
 #[cfg(test)]
 mod redis;
 #[cfg(test)]
+mod redis_blocked_pops;
+#[cfg(test)]
 mod redis_contention;
 #[cfg(test)]
 mod redis_guarantees;
+#[cfg(test)]
 mod redis_large_writes;
 #[cfg(test)]
 mod redis_limits;
 #[cfg(test)]
 mod redis_pubsub;
+#[cfg(test)]
 mod redis_rejections;
 #[cfg(test)]
 mod redis_scripts;

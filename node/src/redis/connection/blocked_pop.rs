@@ -10,18 +10,18 @@ use tokio::time::Instant;
 use crate::redis::commands::BlockingPop;
 use crate::redis::transactions::steps::TxnStep;
 
-/// The right to poll for a queue of clients. Tokio's mutex grants it in the order of arrival.
-type PollLock = tokio::sync::Mutex<()>;
+/// The right to wait for changes on behalf of a queue of clients. Tokio's mutex grants it in the order of arrival.
+type QueueLock = tokio::sync::Mutex<()>;
 
 /// The database and the keys for which the clients of a queue wait.
 type QueueId = (usize, BTreeSet<Bytes>);
 
 /// The queues of this node's blocked clients.
 #[derive(Debug, Default)]
-pub(in crate::redis) struct PopQueues(Mutex<BTreeMap<QueueId, Weak<PollLock>>>);
+pub(in crate::redis) struct PopQueues(Mutex<BTreeMap<QueueId, Weak<QueueLock>>>);
 
 impl PopQueues {
-    pub(super) fn join(&self, database: usize, keys: &[Bytes]) -> Arc<PollLock> {
+    pub(super) fn join(&self, database: usize, keys: &[Bytes]) -> Arc<QueueLock> {
         let mut queues = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         // Copy the keys, so that they do not keep a connection's read buffer alive.
         let id = (

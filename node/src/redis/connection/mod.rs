@@ -12,7 +12,7 @@
 //! | `session` | the state of the connection, and command dispatch |
 //! | `fast_path`, `fast_path_batch` | commands that map to one operation, and are executed in batches |
 //! | `key_chunks` | splits commands with very many keys |
-//! | `blocked_pop`, `pop_polling`, `range_removal` | commands that wait for an element; removals that need several writes |
+//! | `blocked_pop`, `pop_waiting`, `range_removal` | commands that wait for an element; removals that need several writes |
 //! | `handshake_commands`, `standalone_commands` | commands that act on the connection or on an entire keyspace |
 //! | `command_replies` | notices the replies that reject what Redis would run |
 //! | `reply_queue` | the replies that the client has not read yet |
@@ -23,7 +23,7 @@ mod fast_path;
 mod fast_path_batch;
 mod handshake_commands;
 mod key_chunks;
-mod pop_polling;
+mod pop_waiting;
 mod range_removal;
 pub(super) mod reply_queue;
 pub(super) mod session;

@@ -12,6 +12,7 @@
 //! node where it left off. See `docs/internals/watch.md` and `meridian_core::reads::watch`.
 
 mod change_source;
+mod key_waiters;
 mod queue;
 mod remote_poller;
 
@@ -51,6 +52,7 @@ use crate::limits::{
     WATCH_PROGRESS_INTERVAL, WATCH_SKIPPED_MAX, WATCH_TIMEOUT, WATCHERS_MAX,
 };
 use change_source::ChangeSource;
+pub(crate) use key_waiters::{ChangeSeen, KeyWaiters};
 use meridian_core::error::EffectStatus;
 use queue::EventSender;
 pub(crate) use remote_poller::RemoteShardPollers;

@@ -1,7 +1,8 @@
 //! Serves the commands that wait for an element, such as `BRPOP`.
 //!
-//! The clients of this node that wait for the same keys form a queue. The first polls a replica in this zone,
-//! and does an ordinary pop once it sees an element. An idle client therefore writes nothing to the log.
+//! The clients of this node that wait for the same keys form a queue. The first is woken when one of
+//! the keys changes, and does an ordinary pop once it sees an element. An idle client therefore writes nothing
+//! to the log.
 //!
 //! Invariant: only the wait is ever cancelled. A pop that has been sent always gets its reply.
 
@@ -12,18 +13,19 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::join_all;
 use meridian_proto::kv::v1 as kv;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use super::blocked_pop::BlockedPop;
 use super::session::RedisSession;
 use crate::limits::{
-    REDIS_POP_OUTAGE_MAX, REDIS_POP_POLL_INTERVAL_MAX, REDIS_POP_POLL_INTERVAL_MIN,
-    REDIS_POP_RECHECK_INTERVAL,
+    KEY_WAIT_LEADER_INTERVAL, REDIS_POP_OUTAGE_MAX, REDIS_POP_RECHECK_INTERVAL,
+    REDIS_POP_RETRY_DELAY,
 };
 use crate::redis::backend::wait::LastWrite;
 use crate::redis::commands::failure_reply;
 use crate::redis::protocol::errors;
 use crate::redis::protocol::reply::Reply;
+use crate::service::ChangeSeen;
 
 /// Counts a client as blocked until it is dropped.
 struct BlockedCount<'a>(&'a AtomicUsize);
@@ -48,11 +50,11 @@ impl RedisSession {
             return result;
         }
 
-        self.pop_failure_time += started.elapsed().max(REDIS_POP_POLL_INTERVAL_MAX);
+        self.pop_failure_time += started.elapsed().max(REDIS_POP_RETRY_DELAY);
         if self.pop_failure_time >= REDIS_POP_OUTAGE_MAX {
             return result;
         }
-        sleep(REDIS_POP_POLL_INTERVAL_MAX).await;
+        sleep(REDIS_POP_RETRY_DELAY).await;
         Ok(None)
     }
 
@@ -154,18 +156,20 @@ impl RedisSession {
                     .await,
             );
         }
-        // The replica may be partitioned from its leader, so a linearizable read follows from time to time.
-        let (recheck, mut interval) = (
-            Instant::now() + REDIS_POP_RECHECK_INTERVAL,
-            REDIS_POP_POLL_INTERVAL_MIN,
-        );
-        while Instant::now() < recheck {
-            sleep(interval).await;
+
+        let (calls, keyspace) = (&self.frontend.service.calls, self.backend().keyspace);
+        let waiters = &self.frontend.key_waiters;
+        let Some(waiter) = waiters.register(calls, keyspace, &command.keys) else {
+            return sleep(KEY_WAIT_LEADER_INTERVAL).await;
+        };
+
+        let recheck = Instant::now() + REDIS_POP_RECHECK_INTERVAL;
+        loop {
             match self
                 .peek(&command.keys, &command.pop, kv::read_level::Kind::Eventual)
                 .await
             {
-                Ok(None) => interval = (2 * interval).min(REDIS_POP_POLL_INTERVAL_MAX),
+                Ok(None) => {}
                 Ok(Some((_, remaining))) => {
                     // The next client need not wait for this one's pop if there is an element for it too.
                     blocked.turn.take_if(|_| remaining > 0);
@@ -173,7 +177,10 @@ impl RedisSession {
                     return;
                 }
                 // The attempt that follows returns the error to the client, if it persists.
-                Err(_) => return,
+                Err(_) => return sleep(REDIS_POP_RETRY_DELAY).await,
+            }
+            if timeout_at(recheck, waiter.changed()).await != Ok(ChangeSeen::Locally) {
+                return;
             }
         }
     }
