@@ -23,7 +23,7 @@ use crate::entry::Entry;
 use crate::error::Error;
 use crate::key_operations::copy_bytes;
 use crate::keyspace::Keyspace;
-use crate::options::{Intent, ReadLevel, WriteOptions};
+use crate::options::{Intent, ReadLevel, ReadOptions, WriteOptions};
 use crate::reason;
 use crate::results::Written;
 use crate::retry::backoff;
@@ -40,6 +40,9 @@ impl Keyspace {
     /// receives.
     ///
     /// Returns `None` if `change` returned [`Change::Keep`].
+    ///
+    /// With the read level [`ReadLevel::Eventual`], the first read is local, which saves a round trip in a
+    /// `sync` keyspace. The write fails if that read was stale, and `Keep` is checked by another read.
     ///
     /// ```no_run
     /// # async fn example(carts: meridian_client::Keyspace) -> Result<(), meridian_client::Error> {
@@ -63,11 +66,23 @@ impl Keyspace {
         let key = copy_bytes(key);
         let deadline = Instant::now() + self.client().timeout();
         let mut read = self.read_options().clone();
-        let mut round = 0;
+        let (mut round, mut newer) = (0, None);
         loop {
             round += 1;
-            let entry = self.client().entry(&key, &read).await?;
-            let error = match self.replace(&entry, change(&entry).into()).await {
+            let entry = match newer.take() {
+                Some(entry) => entry,
+                None => self.client().entry(&key, &read).await?,
+            };
+            let decided = change(&entry).into();
+            if matches!(decided, Change::Keep) && read.level == ReadLevel::Eventual {
+                read.level = ReadLevel::Linearizable;
+                newer = Box::pin(self.newer_entry(&entry, &read)).await?;
+                if newer.is_some() {
+                    continue;
+                }
+            }
+
+            let error = match self.replace(&entry, decided).await {
                 Err(error) if error.reason() == reason::VERSION_MISMATCH => error,
                 result => return result,
             };
@@ -79,6 +94,20 @@ impl Keyspace {
             // Retry with a linearizable read, regardless of the keyspace's read level. A stale read
             // would cause the same version mismatch again.
             read.level = ReadLevel::Linearizable;
+        }
+    }
+
+    /// Reads the key of `seen` again, and returns its entry if that has changed.
+    async fn newer_entry(&self, seen: &Entry, read: &ReadOptions) -> Result<Option<Entry>, Error> {
+        match self.client().entry(&seen.key, read).await {
+            Ok(entry) => Ok(Some(entry).filter(|entry| entry.context != seen.context)),
+            // A mirror has no linearizable reads.
+            Err(error)
+                if [reason::LEVEL_UNSUPPORTED, reason::NOT_HOME_ZONE].contains(&error.reason()) =>
+            {
+                Ok(None)
+            }
+            Err(error) => Err(error),
         }
     }
 

@@ -107,3 +107,22 @@ async fn update_does_not_fail_over_with_stay_in_zone() {
     );
     assert!(b1.received().is_empty());
 }
+
+#[tokio::test]
+async fn keep_after_an_eventual_read_is_checked_unless_the_zone_has_only_a_mirror() {
+    use meridian_client::{Change, ReadLevel, ReadOptions};
+
+    for (reason, is_kept) in [("LEVEL_UNSUPPORTED", true), ("PERMISSION_DENIED", false)] {
+        let [_a1, _a2, b1] = cluster(&["a1", "a2"]).await;
+        let failure = ScriptedReaction::Fail(error(reason, kv::Effect::None, false));
+        b1.enqueue([ScriptedReaction::Serve, failure]);
+        let keyspace = connect(&b1)
+            .await
+            .open("default")
+            .reading(ReadOptions::level(ReadLevel::Eventual));
+
+        let result = keyspace.update("k", |_| Change::Keep).await;
+        assert_eq!(matches!(result, Ok(None)), is_kept, "{reason}");
+        assert_eq!(b1.received().len(), 2);
+    }
+}
