@@ -72,6 +72,7 @@ pub struct Cluster {
     /// The node configuration file that selects the keyspace for Redis clients, or `None` if the
     /// nodes do not serve Redis.
     redis_config: Option<PathBuf>,
+    injected_bug: Option<String>,
     processes: BTreeMap<String, NodeProcess>,
 }
 
@@ -89,6 +90,7 @@ impl Cluster {
             allow_faults: false,
             tls: None,
             redis_config: None,
+            injected_bug: None,
             processes: BTreeMap::new(),
         };
         std::fs::write(cluster.cluster_file(), topology.cluster_file())
@@ -136,6 +138,15 @@ impl Cluster {
         })
     }
 
+    /// Turns on a bug in the nodes' Redis front end.
+    #[must_use]
+    pub fn with_injected_bug(self, injected_bug: Option<String>) -> Self {
+        Self {
+            injected_bug,
+            ..self
+        }
+    }
+
     fn cluster_file(&self) -> PathBuf {
         self.dir.join("cluster.toml")
     }
@@ -157,6 +168,7 @@ impl Cluster {
             allow_faults: self.allow_faults,
             redis: self.redis_config.is_some(),
             config: tls_config.or_else(|| self.redis_config.clone()),
+            injected_bug: self.injected_bug.clone(),
         }
     }
 

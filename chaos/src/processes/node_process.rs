@@ -37,6 +37,8 @@ pub struct LaunchConfig {
     pub redis: bool,
     /// The node's configuration file, if it has one.
     pub config: Option<PathBuf>,
+    /// The bug to turn on in the Redis front end, if the binary contains injected bugs.
+    pub injected_bug: Option<String>,
 }
 
 /// A `kv-node` child process. Dropping it kills the process.
@@ -70,6 +72,12 @@ impl NodeProcess {
                     .config
                     .iter()
                     .flat_map(|file| ["--config".as_ref(), file.as_os_str()]),
+            )
+            .envs(
+                launch
+                    .injected_bug
+                    .iter()
+                    .map(|bug| ("MERIDIAN_INJECTED_BUG", bug)),
             )
             .stdin(Stdio::null())
             .stdout(File::create(&launch.output)?)

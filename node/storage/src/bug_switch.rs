@@ -20,6 +20,11 @@ impl BugSwitch {
     /// The bug is turned on.
     pub const ON: Self = Self { is_on: true };
 
+    /// Creates a switch in the given position.
+    pub const fn new(is_on: bool) -> Self {
+        Self { is_on }
+    }
+
     /// Returns whether the bug is turned on.
     #[inline]
     pub const fn is_on(self) -> bool {
@@ -31,6 +36,11 @@ impl BugSwitch {
 impl BugSwitch {
     /// The bug is turned off.
     pub const OFF: Self = Self {};
+
+    /// Creates a switch that is off: this build contains no injected bugs.
+    pub const fn new(_is_on: bool) -> Self {
+        Self::OFF
+    }
 
     /// Returns `false`: this build contains no injected bugs.
     #[inline]

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use super::workload::{RedisOperation, RedisOperationKind, ReplyOutcome, SHARED_KEY};
+use super::workload::{RedisOperation, RedisOperationKind, SHARED_KEY};
 
 /// Checks that each operation was atomic and took effect as often as its reply allows, and returns
 /// the violations. `values` has the final value of each key that exists.
@@ -13,13 +13,7 @@ pub(super) fn check(operations: &[RedisOperation], values: &BTreeMap<String, i64
     for operation in operations {
         let RedisOperation { id, kind, reply } = operation;
         let times = value(&operation.target());
-        let is_allowed = match operation.outcome() {
-            ReplyOutcome::Acknowledged => times == 1,
-            ReplyOutcome::NoEffect => times == 0,
-            ReplyOutcome::Unknown => matches!(times, 0 | 1),
-            ReplyOutcome::Unexpected => false,
-        };
-        if !is_allowed {
+        if !operation.outcome().allows(times) {
             violations.push(format!(
                 "operation {id} ({kind:?}) took effect {times} times, which contradicts its reply {reply:?}"
             ));

@@ -4,7 +4,8 @@
 //! The simulator does not run the Redis front end, so this workload tests it. Clients in every zone
 //! send increments, `MULTI` transfers and script transfers. An acknowledged command must take
 //! effect exactly once. A command that fails with `UNAVAILABLE` or `CONTENDED` must have no effect,
-//! and any other command must take effect at most once. Further clients use job queues (`queues`).
+//! and any other command must take effect at most once. Further clients use job queues (`queues`),
+//! and contend for hot keys (`hot_keys`).
 #![expect(
     clippy::print_stdout,
     reason = "a command line tool reports on standard output"
@@ -12,6 +13,7 @@
 
 mod checker;
 mod connection;
+mod hot_keys;
 mod queues;
 mod workload;
 
@@ -19,12 +21,15 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::{Duration, Instant};
 
+use az::SaturatingAs as _;
 use clap::Args;
 use meridian_client::proto::admin::v1 as admin;
 use meridian_client::proto::kv::v1::read_level::Kind;
+use meridian_core::catalog::shard_of;
+use meridian_core::ids::ShardId;
 use rand::rngs::SmallRng;
 use rand::seq::SliceRandom as _;
 use rand::{Rng, SeedableRng};
@@ -37,6 +42,7 @@ use super::three_zone_cluster::{ThreeZoneCluster, ThreeZoneOptions, error_text};
 use super::timed_client::read_level_of;
 use super::topology::TopologyNode;
 use connection::NonRetryingConnection;
+use hot_keys::HotOperation;
 use workload::{RedisOperation, ReplyOutcome, SHARED_KEY};
 
 const KEYSPACE: &str = "redis";
@@ -59,6 +65,16 @@ const STEP_TIME_MAX: Duration = Duration::from_mins(1);
 /// experiment.
 const READ_KEYS_MAX: usize = 500;
 
+/// The number of clients that contend for hot keys.
+const HOT_KEY_CLIENTS: u64 = 24;
+
+/// The bugs that can be turned on in the nodes' Redis front end.
+const BUGS: [&str; 3] = [
+    "skip-single-read-validation",
+    "return-unvalidated-error",
+    "rerun-lost-forward",
+];
+
 /// The arguments of `kv-chaos redis`.
 #[derive(Clone, Debug, Args)]
 pub struct RedisArgs {
@@ -77,6 +93,9 @@ pub struct RedisArgs {
     /// Random seed for the operations and for the order and timing of the faults.
     #[arg(long, default_value_t = 1)]
     pub seed: u64,
+    /// Turn on a bug in the nodes, which the checks should find. Needs a development build of `kv-node`.
+    #[arg(long, value_parser = BUGS)]
+    pub bug: Option<String>,
     /// Print the results as one JSON object.
     #[arg(long)]
     pub json: bool,
@@ -123,10 +142,15 @@ impl ExperimentReport for RedisReport {
 /// Runs the workload. The exit code is 0 without violations, 1 with violations, and 2 if the run
 /// could not be completed.
 pub fn main(args: &RedisArgs) -> ExitCode {
+    let bug = args
+        .bug
+        .as_ref()
+        .map(|bug| format!(" --bug {bug}"))
+        .unwrap_or_default();
     let experiment = ExperimentRunner {
         name: "redis",
         command: format!(
-            "kv-chaos redis --seed {} --kills {} --partitions {} --clients {} --delay-ms {}",
+            "kv-chaos redis --seed {} --kills {} --partitions {} --clients {} --delay-ms {}{bug}",
             args.seed, args.kills, args.partitions, args.clients, args.delay_ms
         ),
         time_max: STEP_TIME_MAX
@@ -158,45 +182,84 @@ async fn run(args: &RedisArgs, dir: &Path) -> Result<RedisReport, String> {
             Arc::clone(&stop),
         ));
     }
+    let (mut contenders, acknowledged) = (JoinSet::new(), Arc::new(AtomicI64::new(0)));
+    for (client, node) in (0..HOT_KEY_CLIENTS).zip(nodes.iter().cycle()) {
+        contenders.spawn(hot_keys::run_client(
+            node.redis_addr(),
+            client,
+            rng.random(),
+            Arc::clone(&acknowledged),
+            Arc::clone(&stop),
+        ));
+    }
+
     inject_faults(args, &mut zones, &mut rng).await?;
     stop.store(true, Ordering::Relaxed);
-    let operations: Vec<RedisOperation> = clients.join_all().await.into_iter().flatten().collect();
-    let queue_operations = workers.join_all().await.concat();
+    let history = RedisHistory {
+        transfers: clients.join_all().await.concat(),
+        queues: workers.join_all().await.concat(),
+        hot_keys: contenders.join_all().await.concat(),
+    };
     // An attempt that timed out may still be in flight.
     sleep(PARTITION_TIME).await;
+
     let node = nodes.first().ok_or("the cluster has no nodes")?;
-    let (values, lists) = (
-        read_values(node, &operations).await?,
-        read_lists(node).await?,
-    );
     let mut report = RedisReport {
         kills: args.kills,
         partitions: args.partitions,
-        operations: BTreeMap::new(),
+        operations: history.count_outcomes(),
         wrong: ExperimentFailures::default(),
     };
-    report.wrong.broken = checker::check(&operations, &values);
-    report
-        .wrong
-        .broken
-        .extend(queues::check(&queue_operations, &lists));
+    report.wrong.broken = history.check(node).await?;
     let exited = zones.cluster.exited_nodes().into_iter();
     report
         .wrong
         .broken
         .extend(exited.map(|node| format!("node {node} exited unexpectedly")));
-    for outcome in operations
-        .iter()
-        .map(RedisOperation::outcome)
-        .chain(queue_operations.iter().map(|operation| operation.outcome))
-    {
-        *report.operations.entry(outcome).or_default() += 1;
-    }
     let has_progress = report.operations.contains_key(&ReplyOutcome::Acknowledged);
     report
         .wrong
         .check_target(has_progress, || "no operation was acknowledged".to_owned());
     Ok(report)
+}
+
+/// The operations of all clients, with their replies.
+struct RedisHistory {
+    transfers: Vec<RedisOperation>,
+    queues: Vec<queues::QueueOperation>,
+    hot_keys: Vec<HotOperation>,
+}
+
+impl RedisHistory {
+    fn count_outcomes(&self) -> BTreeMap<ReplyOutcome, usize> {
+        let outcomes = self.transfers.iter().map(RedisOperation::outcome);
+        let outcomes = outcomes
+            .chain(self.queues.iter().map(|operation| operation.outcome))
+            .chain(self.hot_keys.iter().map(HotOperation::outcome));
+
+        let mut counts = BTreeMap::new();
+        outcomes.for_each(|outcome| *counts.entry(outcome).or_default() += 1);
+        counts
+    }
+
+    /// Reads the final state through `node`, and returns the violations.
+    async fn check(&self, node: &TopologyNode) -> Result<Vec<String>, String> {
+        let transfers = self.transfers.iter();
+        let keys = transfers.flat_map(|one| one.source().into_iter().chain([one.target()]));
+        let keys: Vec<String> = keys.chain([SHARED_KEY.to_owned()]).collect();
+        let values = read_numbers(node, &["MGET"], &keys).await?;
+
+        let names = self.hot_keys.iter().filter_map(HotOperation::field);
+        let names: Vec<String> = names.cloned().collect();
+        let fields = read_numbers(node, &["HMGET", hot_keys::HASH_KEY], &names).await?;
+
+        let violations = [
+            checker::check(&self.transfers, &values),
+            queues::check(&self.queues, &read_lists(node).await?),
+            hot_keys::check(&self.hot_keys, &fields),
+        ];
+        Ok(violations.concat())
+    }
 }
 
 async fn inject_faults(
@@ -211,12 +274,16 @@ async fn inject_faults(
     faults.shuffle(rng);
     for fault in faults {
         sleep(Duration::from_millis(rng.random_range(FAULT_PAUSE_MS))).await;
-        Box::pin(inject_fault(
-            zones,
-            fault,
-            &format!("probe-{}", rng.random::<u8>()),
-        ))
-        .await?;
+
+        // The leader of shard 0 runs the contended transactions, so it gets more than its share.
+        let shard = ShardId(
+            rng.random_range(0..2 * SHARDS)
+                .saturating_sub(SHARDS)
+                .saturating_as(),
+        );
+        let mut keys = (0..u8::MAX).map(|number| format!("probe-{number}"));
+        let key = keys.find(|key| shard_of(key.as_bytes(), SHARDS.saturating_as()) == shard);
+        Box::pin(inject_fault(zones, fault, &key.unwrap_or_default())).await?;
     }
     sleep(Duration::from_millis(FAULT_PAUSE_MS.end)).await;
     Ok(())
@@ -229,8 +296,12 @@ async fn start_cluster(args: &RedisArgs, dir: &Path) -> Result<ThreeZoneCluster,
         core_threads: 1,
         delays_ms: [args.delay_ms; 3],
     };
-    let zones =
-        ThreeZoneCluster::start_configured(start, |cluster| cluster.with_redis(KEYSPACE)).await?;
+    let zones = ThreeZoneCluster::start_configured(start, |cluster| {
+        cluster
+            .with_injected_bug(args.bug.clone())
+            .with_redis(KEYSPACE)
+    })
+    .await?;
     let policy = admin::Policy {
         mode: "sync".to_owned(),
         ..admin::Policy::default()
@@ -280,18 +351,16 @@ async fn find_leader(zones: &ThreeZoneCluster, key: &str) -> Result<(usize, Topo
         .ok_or_else(|| format!("the reported leader {leader:?} is not a node of the cluster"))
 }
 
-/// Reads the keys of all operations, and returns the values of those that exist.
-async fn read_values(
+/// Reads keys or fields with `command`, and returns the values of those that exist.
+async fn read_numbers(
     node: &TopologyNode,
-    operations: &[RedisOperation],
+    command: &[&str],
+    keys: &[String],
 ) -> Result<BTreeMap<String, i64>, String> {
-    let operation_keys = operations
-        .iter()
-        .flat_map(|operation| operation.source().into_iter().chain([operation.target()]));
-    let keys: Vec<String> = operation_keys.chain([SHARED_KEY.to_owned()]).collect();
     let mut values = BTreeMap::new();
     for keys in keys.chunks(READ_KEYS_MAX) {
-        let command = [[&["MGET".to_owned()], keys].concat()];
+        let words = command.iter().map(ToString::to_string);
+        let command = [words.chain(keys.iter().cloned()).collect()];
         let elements = with_retries(async || {
             let mut connection = NonRetryingConnection::open(&node.redis_addr())
                 .await
@@ -299,7 +368,7 @@ async fn read_values(
             let elements = connection.call(&command).await.map_err(error_text)?;
             let is_valid = |element: &String| element == "$-1" || element.parse::<i64>().is_ok();
             if elements.len() != keys.len() || !elements.iter().all(is_valid) {
-                return Err(format!("unexpected reply to MGET: {elements:?}"));
+                return Err(format!("unexpected reply to a final read: {elements:?}"));
             }
             Ok(elements)
         });

@@ -51,6 +51,27 @@ pub(super) enum ReplyOutcome {
     Unexpected,
 }
 
+impl ReplyOutcome {
+    /// Classifies a reply that is not the expected success. `None` is a lost connection.
+    pub(super) fn of_failure(reply: Option<&str>) -> Self {
+        match reply.and_then(|reply| reply.split(' ').next()) {
+            Some("-UNAVAILABLE" | "-CONTENDED") => Self::NoEffect,
+            Some("-UNKNOWN") | None => Self::Unknown,
+            Some(_) => Self::Unexpected,
+        }
+    }
+
+    /// Returns whether an operation with this outcome may have taken effect so many times.
+    pub(super) const fn allows(self, times: i64) -> bool {
+        match self {
+            Self::Acknowledged => times == 1,
+            Self::NoEffect => times == 0,
+            Self::Unknown => matches!(times, 0 | 1),
+            Self::Unexpected => false,
+        }
+    }
+}
+
 /// One operation that a Redis client sent, with its reply.
 #[derive(Clone, Debug)]
 pub(super) struct RedisOperation {
@@ -76,15 +97,9 @@ impl RedisOperation {
     }
 
     pub(super) fn outcome(&self) -> ReplyOutcome {
-        match self
-            .reply
-            .as_deref()
-            .and_then(|reply| reply.split(' ').next())
-        {
+        match self.reply.as_deref() {
             Some(":1") => ReplyOutcome::Acknowledged,
-            Some("-UNAVAILABLE" | "-CONTENDED") => ReplyOutcome::NoEffect,
-            Some("-UNKNOWN") | None => ReplyOutcome::Unknown,
-            Some(_) => ReplyOutcome::Unexpected,
+            other => ReplyOutcome::of_failure(other),
         }
     }
 

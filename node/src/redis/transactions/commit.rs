@@ -8,6 +8,7 @@ use meridian_causal::parse_integer;
 use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_proto::kv::v1 as kv;
 
+use super::injected_bugs::INJECTED_BUGS;
 use super::read_set::{ReadSet, WatchedKeys};
 use crate::convert::ApiError;
 use crate::redis::backend::KeyspaceClient;
@@ -55,7 +56,8 @@ impl KeyspaceClient<'_> {
             })
             .collect();
         // One linearizable read is consistent by itself.
-        let unchecked_max = usize::from(!read_set.has_tentative_reads());
+        let skips_check = INJECTED_BUGS.skip_single_read_validation.is_on();
+        let unchecked_max = usize::from(!read_set.has_tentative_reads() || skips_check);
         if !has_changes && (compared.len() + compare.len() <= unchecked_max || is_mirror) {
             return Ok(CommitOutcome::Committed(BTreeMap::new()));
         }

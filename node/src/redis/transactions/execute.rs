@@ -23,6 +23,7 @@ use meridian_core::limits::{KEY_SIZE_BYTES_MAX, TRANSACTION_OPERATIONS_MAX};
 
 use super::commit::CommitOutcome;
 use super::hot_keys::MarkKind;
+use super::injected_bugs::INJECTED_BUGS;
 use super::outcome::{Persistence, TxnOutcome, TxnProgress, contended_error};
 use super::read_set::{ReadMode, ReadSet, WatchedKeys};
 use super::steps::{self, TxnStep, UncommittedResult};
@@ -177,6 +178,7 @@ impl OptimisticTransaction<'_> {
     async fn attempt(&mut self) -> Result<Attempt, Reply> {
         let mut read_set = ReadSet::new(self.reads);
         match self.run_and_commit(&mut read_set).await {
+            Err(error) if INJECTED_BUGS.return_unvalidated_error.is_on() => Err(error),
             // Stale data may have caused the error, for example by making a script loop.
             Err(error) if read_set.has_tentative_reads() && errors::is_rejection(&error) => {
                 self.reads = ReadMode::Linearizable;

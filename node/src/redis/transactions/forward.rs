@@ -13,6 +13,7 @@ use meridian_proto::peer::v1::redis_reply::Reply as WireReply;
 use prost::Message as _;
 use tokio::time::{Instant, sleep};
 
+use super::injected_bugs::INJECTED_BUGS;
 use super::outcome::TxnOutcome;
 use super::steps::TxnStep;
 use crate::limits::{REDIS_FORWARD_BYTES_MAX, REDIS_HOT_KEY_TIME};
@@ -62,6 +63,7 @@ impl KeyspaceClient<'_> {
         match response {
             Ok(response) if response.has_run => outcome_from_wire(steps, response).map(Some),
             Ok(_) | Err(CallFailure::NotSent) => Ok(None),
+            Err(CallFailure::Lost) if INJECTED_BUGS.rerun_lost_forward.is_on() => Ok(None),
             Err(CallFailure::Lost) => Err(Reply::error(RESPONSE_LOST)),
         }
     }

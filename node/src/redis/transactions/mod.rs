@@ -18,6 +18,7 @@ mod execute;
 mod forward;
 mod forward_server;
 pub(super) mod hot_keys;
+mod injected_bugs;
 mod key_queue;
 mod member_write;
 mod multi;
