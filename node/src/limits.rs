@@ -395,3 +395,15 @@ pub(crate) const CACHE_POLL_FALLBACK_WAIT: Duration = Duration::from_millis(200)
 /// watchers than this, counting the polls themselves. The remaining capacity is reserved for
 /// watches, which cannot fall back to waiting for a fixed time as polls do.
 pub(crate) const CACHE_POLL_WATCHERS_MAX: usize = WATCHERS_MAX / 2;
+
+/// The interval at which a core that is busy with one turn has its heartbeats repeated. Two of them and
+/// Raft's own interval fit in the election timeout.
+pub(crate) const HEARTBEAT_REPLAY_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The number of a core's ticks after which a heartbeat is not repeated, because the core would have sent a
+/// newer one.
+pub(crate) const HEARTBEAT_REPLAY_AGE_TICKS: u32 = 20;
+
+/// The longest turn during which heartbeats are repeated. The largest write needs a fraction of it, and a
+/// core in an endless loop must lose its leadership.
+pub(crate) const HEARTBEAT_REPLAY_TIME_MAX: Duration = Duration::from_secs(10);

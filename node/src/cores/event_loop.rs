@@ -27,6 +27,7 @@ use meridian_core::{Core, CoreConfig, Input, Now, OpenError, Outputs, TurnBatch}
 use meridian_storage::{Engine, StorageError};
 use thiserror::Error as ThisError;
 
+use super::heartbeat_replay::{LastHeartbeats, ThreadCpuTime, replay_during_long_turns};
 use super::response_queue::ResponseTicket;
 use super::{CoreSubmission, Cores, FailedRead, Inbox, InboxDepth, InboxItem};
 use crate::limits::{TURN_BYTES_MAX, TURN_INPUTS_MAX};
@@ -80,6 +81,7 @@ pub(super) struct CoreThread {
     /// Rate-limits log lines about damaged data, which every read of a damaged key would otherwise
     /// produce.
     pub(super) damage_log: LogLimiter,
+    pub(super) heartbeats: Arc<LastHeartbeats>,
     next_id: u64,
     tick: Duration,
 }
@@ -189,6 +191,7 @@ fn open(
         pending: BTreeMap::new(),
         deferred: Vec::new(),
         damage_log: LogLimiter::default(),
+        heartbeats: Arc::default(),
         next_id: 0,
         tick,
     })
@@ -230,6 +233,8 @@ impl Drop for CoreThread {
 
 impl CoreThread {
     fn run(mut self) {
+        self.start_heartbeat_replay();
+
         let mut next_tick = Instant::now();
         let mut next = NextLoopAction::Wait;
         loop {
@@ -248,6 +253,7 @@ impl CoreThread {
                 self.core.set_link_delays(self.links.delays());
                 let now = self.shared.clock.now();
                 self.core.step(now, Input::Tick, &mut self.out);
+                self.heartbeats.tick();
                 next_tick = (next_tick + self.tick).max(Instant::now());
             }
             next = self.run_turns();
@@ -256,6 +262,21 @@ impl CoreThread {
             }
             if flow == LoopControl::Stop {
                 return;
+            }
+        }
+    }
+
+    /// Must be called on the core's thread.
+    fn start_heartbeat_replay(&self) {
+        match ThreadCpuTime::of_current_thread() {
+            Ok(cpu_time) => drop(self.runtime.spawn(replay_during_long_turns(
+                Arc::clone(&self.heartbeats),
+                Arc::clone(&self.depth),
+                cpu_time,
+                Arc::downgrade(&self.links),
+            ))),
+            Err(error) => {
+                tracing::warn!(%error, "cannot read a core's CPU time from /proc, so very large writes may cause elections");
             }
         }
     }

@@ -10,10 +10,11 @@
 //!
 //! `event_loop` contains the loop that each thread runs, `output_dispatch` dispatches a core's
 //! outputs, `response_queue` collects responses, and `local_messages` passes messages between the
-//! cores of this node.
+//! cores of this node. `heartbeat_replay` keeps a long turn from causing elections.
 
 mod disk_full;
 mod event_loop;
+mod heartbeat_replay;
 mod local_messages;
 mod output_dispatch;
 mod request_memory;

@@ -40,6 +40,9 @@ impl CoreThread {
             cores.deliver_local(local);
         }
         for (node, messages) in by_node {
+            for message in &messages {
+                self.heartbeats.record(node, message);
+            }
             self.links.send(node, messages);
         }
     }
