@@ -211,10 +211,10 @@ impl Core {
         let group_id = routed.group;
         let reason = match request {
             InternalRequest::Prepare(part) => {
-                self.with_proposer(group_id, |proposer, node, tracker| {
-                    propose_prepare(proposer, node, tracker, routed, part);
+                return self.with_group(group_id, |replica, node, tracker| {
+                    replica.group.count_prepare(node, routed.origin);
+                    propose_prepare(&mut replica.group.proposer(), node, tracker, routed, part);
                 });
-                return;
             }
             InternalRequest::Resolve { id, verdict, .. } => {
                 self.with_proposer(group_id, |proposer, node, tracker| {

@@ -15,7 +15,7 @@ use super::latency_model::{LatencyModel, RequestPath};
 use crate::api::request_origin::RequestOrigin;
 use crate::catalog::wan_settings::ReadLeases;
 use crate::consensus::Group;
-use crate::ids::ReplicaId;
+use crate::ids::{NodeId, ReplicaId, ShardId};
 use crate::node_context::NodeContext;
 
 impl Group {
@@ -31,13 +31,34 @@ impl Group {
         } else {
             path
         };
+        match origin {
+            RequestOrigin::Driver(_) => self.count_from(node.config.node, path),
+            RequestOrigin::Peer(peer, _) => self.count_from(peer, path),
+            RequestOrigin::Core | RequestOrigin::Internal(_) => {}
+        }
+    }
+
+    /// Counts a participant's part of a transaction for the zone of its coordinator. The leaders of shards
+    /// that are used together then gather in one zone, where a prepare needs only its commit's round trip.
+    pub(crate) fn count_prepare(&mut self, node: &NodeContext, origin: RequestOrigin) {
+        // Contended Redis transactions enter at the leader of shard 0, and attract their anchors. If it
+        // followed those, they would swap zones forever.
+        if self.id.shard == ShardId(0) {
+            return;
+        }
+
+        let coordinator = match origin {
+            RequestOrigin::Peer(peer, _) => peer,
+            RequestOrigin::Driver(_) | RequestOrigin::Core | RequestOrigin::Internal(_) => {
+                node.config.node
+            }
+        };
+        self.count_from(coordinator, RequestPath::LeaderCommit);
+    }
+
+    fn count_from(&mut self, entry_node: NodeId, path: RequestPath) {
         let Some(multi_zone) = &mut self.multi_zone else {
             return;
-        };
-        let entry_node = match origin {
-            RequestOrigin::Driver(_) => node.config.node,
-            RequestOrigin::Peer(peer, _) => peer,
-            RequestOrigin::Core | RequestOrigin::Internal(_) => return,
         };
         if let Some(zone) = multi_zone.zone_of(ReplicaId::new(entry_node, 0)) {
             multi_zone.write_load.record_write(zone, path);
