@@ -144,7 +144,7 @@ fn increments_and_ttl_are_committed_as_one_action() {
         ("expire hits 60", Reply::Number(1)),
         ("incr hits", Reply::Number(6)),
     ]);
-    let actions = fixture.overlay.actions(true);
+    let actions = fixture.overlay.actions(true, None);
     let [one] = &actions[..] else {
         panic!("{actions:?}")
     };
@@ -400,7 +400,7 @@ fn only_changed_fields_are_written_and_increments_are_committed_as_adds() {
         ..change_fields_op("h".into(), changes)
     };
     let action = Some(kv::action::Action::ChangeFields(change));
-    assert_eq!(fixture.overlay.actions(true), [kv::Action { action }]);
+    assert_eq!(fixture.overlay.actions(true, None), [kv::Action { action }]);
 }
 
 /// Runs the commands in `lines` as one transaction on an empty database, and returns a description
@@ -411,7 +411,7 @@ fn commit_actions(lines: &[&str], may_put_then_add: bool) -> Vec<String> {
     for line in lines {
         assert!(!matches!(fixture.run(line), Reply::Error(_)), "{line}");
     }
-    let actions = fixture.overlay.actions(may_put_then_add).into_iter();
+    let actions = fixture.overlay.actions(may_put_then_add, None).into_iter();
     let describe = |action| match action {
         Action::Put(put) => format!("put {}", put.value.escape_ascii()),
         Action::Add(add) => format!("add {}", add.by),

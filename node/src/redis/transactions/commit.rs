@@ -10,6 +10,7 @@ use meridian_proto::kv::v1 as kv;
 
 use super::injected_bugs::INJECTED_BUGS;
 use super::read_set::{ReadSet, WatchedKeys};
+use super::steps::TxnStep;
 use crate::convert::ApiError;
 use crate::redis::backend::KeyspaceClient;
 use crate::redis::overlay::{StoredValue, TxnOverlay};
@@ -39,6 +40,7 @@ impl KeyspaceClient<'_> {
         overlay: &TxnOverlay,
         read_set: &ReadSet,
         watched: &WatchedKeys,
+        steps: &[TxnStep],
     ) -> Result<CommitOutcome, Reply> {
         let compared = overlay.dependencies().iter().chain(watched.keys());
         let compared: BTreeSet<&Bytes> = compared
@@ -83,15 +85,22 @@ impl KeyspaceClient<'_> {
         if !has_changes {
             return self.validate_reads(compare).await;
         }
+
+        let may_put_then_add = self.has_feature_level(FeatureLevel::PUT_THEN_ADD);
+        let writes = overlay.actions(may_put_then_add, most_used_key(overlay, steps));
         let transact = kv::Transact {
             compare,
-            then: overlay
-                .blind_keys()
-                .map(get_action)
-                .chain(overlay.actions(self.has_feature_level(FeatureLevel::PUT_THEN_ADD)))
-                .collect(),
+            then: overlay.blind_keys().map(get_action).chain(writes).collect(),
             ..kv::Transact::default()
         };
+        self.send_commit(transact, overlay).await
+    }
+
+    async fn send_commit(
+        &self,
+        transact: kv::Transact,
+        overlay: &TxnOverlay,
+    ) -> Result<CommitOutcome, Reply> {
         let has_blind_adds = overlay.blind_keys().next().is_some();
         match self.execute_one(ShardOp::Transact(transact)).await {
             Ok(WireResponse::Transact(response))
@@ -138,6 +147,19 @@ impl KeyspaceClient<'_> {
             "READONLY keyspace {keyspace} accepts writes only in its home zone; nothing was done (NOT_HOME_ZONE)"
         ))
     }
+}
+
+/// Returns the written key that most of `steps` name. The shard of the first write decides a two-phase commit
+/// and locks nothing, so the next transaction on that key need not wait.
+fn most_used_key<'s>(overlay: &TxnOverlay, steps: &'s [TxnStep]) -> Option<&'s Bytes> {
+    let named = || steps.iter().flat_map(TxnStep::keys);
+    let mut uses: BTreeMap<&Bytes, usize> = BTreeMap::new();
+    for key in named().filter(|key| overlay.is_changed(key)) {
+        *uses.entry(key).or_default() += 1;
+    }
+
+    let most = uses.values().max()?;
+    named().find(|key| uses.get(key) == Some(most))
 }
 
 /// Returns a get operation for the commit request, which reads the value of `key` before the

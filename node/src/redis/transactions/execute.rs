@@ -298,7 +298,11 @@ impl OptimisticTransaction<'_> {
         let overlay = &execution.overlay;
         let has_written = overlay.has_changes();
         Ok(
-            match self.backend.commit(overlay, read_set, self.watched).await? {
+            match self
+                .backend
+                .commit(overlay, read_set, self.watched, &self.steps)
+                .await?
+            {
                 CommitOutcome::Committed(previous) => {
                     Attempt::Ended(TxnProgress::Done(TxnOutcome {
                         published: std::mem::take(&mut execution.published),
