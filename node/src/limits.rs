@@ -188,9 +188,9 @@ pub(crate) const REDIS_HOT_KEY_TIME: Duration = Duration::from_secs(2);
 pub(crate) const REDIS_HOT_KEYS_MAX: usize = 16_384;
 pub(crate) const REDIS_HOT_KEYS_PER_STEP_MAX: usize = 16;
 
-/// Maximum number of times that a Redis transaction is forwarded: to a replica, which knows the leader, and
-/// to that leader.
-pub(crate) const REDIS_FORWARD_HOPS_MAX: u32 = 2;
+/// Maximum number of times that a Redis transaction is forwarded: to a replica, which knows the leader, to
+/// that leader, and to its successor.
+pub(crate) const REDIS_FORWARD_HOPS_MAX: u32 = 3;
 
 /// Maximum size of the response to a call between nodes. The replies of a forwarded Redis transaction fit.
 pub(crate) const PEER_RESPONSE_BYTES_MAX: usize =

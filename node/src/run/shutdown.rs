@@ -20,6 +20,11 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The time that clients get to read a `DRAINING` response before their streams are closed.
 const LINGER: Duration = Duration::from_millis(100);
 
+/// How long a shutdown waits for its leadership to move to other zones, at most. No node takes it if the
+/// whole cluster stops. On short links, `LINGER` is enough.
+const HANDOVER_ROUND_TRIPS: u32 = 20;
+const HANDOVER_TIME_MAX: Duration = Duration::from_secs(3);
+
 /// How long a shutdown waits for the core threads, which run the replicas, to exit.
 const THREADS_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -67,7 +72,7 @@ impl ShutdownSignals {
     }
 }
 
-/// Shuts the node down in order: rejects new requests, finishes pending ones, closes the sockets,
+/// Shuts the node down in order: rejects new requests, hands over leadership, finishes pending requests, closes the sockets,
 /// stops the threads that run the replicas, and closes the store.
 pub(super) async fn shut_down(
     config: &NodeConfig,
@@ -89,6 +94,9 @@ pub(super) async fn shut_down(
         ShutdownReason::Signal | ShutdownReason::Rebuild => config.drain_timeout,
         ShutdownReason::Poisoned(_) => LINGER,
     };
+    timeout(drain_timeout, wait_for_successors(shared))
+        .await
+        .unwrap_or_default();
     while shared.in_flight() > 0 && started.elapsed() < drain_timeout {
         sleep(POLL_INTERVAL).await;
     }
@@ -112,6 +120,22 @@ pub(super) async fn shut_down(
         ShutdownReason::Rebuild => Ok(AfterStop::Restart),
         ShutdownReason::Poisoned(reason) => Err(RunError::Poisoned(reason)),
     }
+}
+
+/// Waits until other nodes lead this node's groups that span zones, and the requests that were sent before
+/// that have arrived. Without a successor, their clients would wait for an election.
+async fn wait_for_successors(shared: &NodeState) {
+    let round_trip = shared.round_trips.longest();
+    let deadline = Instant::now() + HANDOVER_TIME_MAX.min(round_trip * HANDOVER_ROUND_TRIPS);
+    let is_leading = || {
+        let mut leaders = shared.leaders().into_iter();
+        leaders.any(|(group, leader)| group.spans_zones() && leader.node == shared.node)
+    };
+
+    while is_leading() && Instant::now() < deadline {
+        sleep(POLL_INTERVAL).await;
+    }
+    sleep(round_trip).await;
 }
 
 async fn join_core_threads(node: RunningNode) {

@@ -132,18 +132,25 @@ impl KeyspaceClient<'_> {
                 }
             }
             txn.record_conflict(conflicts);
-            if persistence != Persistence::UntilDeadline {
+            let has_moved =
+                persistence == Persistence::WhileSequencer && self.sequencer().is_some();
+            if persistence < Persistence::WhileSequencer || has_moved {
                 return Ok(TxnProgress::Conflicted);
             }
 
-            // A commit that starts shortly before the deadline would end with an unknown outcome.
-            let pause =
-                Duration::from_millis(random_seed() % RETRY_DELAY_MS_MAX.min(8 * conflicts));
-            if pause + self.timeout() / 4 >= self.time_left() {
-                return Err(contended_error());
-            }
-            tokio::time::sleep(pause).await;
+            self.pause_after(conflicts).await?;
         }
+    }
+
+    /// Waits before the retry of a transaction that has had `conflicts`. Fails if too little time is left,
+    /// because a commit that starts shortly before the deadline would end with an unknown outcome.
+    pub(super) async fn pause_after(&self, conflicts: u64) -> Result<(), Reply> {
+        let pause = Duration::from_millis(random_seed() % RETRY_DELAY_MS_MAX.min(8 * conflicts));
+        if pause + self.timeout() / 4 >= self.time_left() {
+            return Err(contended_error());
+        }
+        tokio::time::sleep(pause).await;
+        Ok(())
     }
 }
 
@@ -169,7 +176,7 @@ impl OptimisticTransaction<'_> {
 
         let hot = &self.frontend.hot_keys;
         hot.mark(&ids);
-        if self.persistence == Persistence::UntilDeadline {
+        if self.persistence >= Persistence::WhileSequencer {
             self.backend.announce(hot.take_unannounced(ids));
         }
     }

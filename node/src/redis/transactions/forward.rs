@@ -90,7 +90,7 @@ impl KeyspaceClient<'_> {
 
     /// Returns the leader of shard 0, or else a node that knows it. Returns `None` if that is this node, or
     /// is not directly reachable.
-    fn sequencer(&self) -> Option<NodeId> {
+    pub(super) fn sequencer(&self) -> Option<NodeId> {
         let (calls, shard) = (&self.service.calls, ShardId(0));
         let (shared, catalog) = (&calls.shared, calls.shared.catalog());
         if catalog.level < FeatureLevel::REDIS_FORWARDING || self.service.is_mirrored(self.keyspace)

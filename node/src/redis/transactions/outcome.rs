@@ -42,6 +42,8 @@ pub(super) enum Persistence {
     WithoutCommit,
     /// It returns after a conflict.
     UntilConflict,
+    /// Like `UntilDeadline`, but it returns after a conflict if another node is the sequencer.
+    WhileSequencer,
     /// It retries conflicts, and fails when too little time is left.
     UntilDeadline,
 }

@@ -104,13 +104,20 @@ impl KeyspaceClient<'_> {
         hops_left: u32,
         frontend: &RedisFrontend,
     ) -> Result<TxnOutcome, Reply> {
-        let outcome =
+        // A transaction that stayed with a former sequencer could lose every race against the new one.
+        let mut rounds = 0;
+        let outcome = loop {
             if let Some(outcome) = Box::pin(self.forward(steps, protocol, hops_left)).await? {
-                outcome
-            } else {
-                let progress = self.transact_in_turn(steps, Persistence::UntilDeadline, frontend);
-                progress.await?.into_outcome()?
-            };
+                break outcome;
+            }
+            let progress = self.transact_in_turn(steps, Persistence::WhileSequencer, frontend);
+            if let TxnProgress::Done(outcome) = progress.await? {
+                break outcome;
+            }
+
+            rounds += 1;
+            self.pause_after(rounds).await?;
+        };
 
         if outcome.was_contended {
             frontend.hot_keys.renew(self.keyspace, steps);
