@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use meridian_proto::admin::v1 as admin;
 
 use crate::cluster::{Cluster, eventually};
+use crate::grants::create_alice;
 use crate::redis::RedisTestClient;
 
 const READ: &str = "return redis.call('get', KEYS[1])";
@@ -134,6 +135,49 @@ async fn script_that_is_rejected_does_not_fail_the_others_of_its_batch() {
         client.call(&["eval", INCREMENT, "1", "n"])
     });
     assert_each_once(&replies, |number| format!(":{number}"));
+}
+
+#[tokio::test]
+async fn contended_script_keeps_the_permissions_of_its_own_client() {
+    let cluster = start(&[1, 1, 1], 10_000).await;
+    create_alice(&cluster, &["reader"], "secret").await;
+    let mut readers = [0, 1, 2].map(|node| RedisTestClient::connect(&cluster, node));
+    for reader in &mut readers {
+        reader.expect("auth alice secret", "+OK").await;
+    }
+
+    let replies = std::thread::scope(|scope| {
+        for mut reader in readers {
+            scope.spawn(move || {
+                for _ in 0..10 {
+                    let denied = reader.call(&["eval", INCREMENT, "1", "n"]);
+                    assert!(denied.starts_with("-NOPERM"), "{denied}");
+                }
+            });
+        }
+        run_everywhere(&cluster, |client| {
+            client.call(&["eval", INCREMENT, "1", "n"])
+        })
+    });
+    assert_each_once(&replies, |number| format!(":{number}"));
+}
+
+#[tokio::test]
+async fn contended_script_publishes_once_however_often_it_runs() {
+    let cluster = start(&[1, 1, 1], 10_000).await;
+    let mut subscriber = RedisTestClient::connect(&cluster, 0);
+    subscriber
+        .expect("subscribe news", "[subscribe news :1]")
+        .await;
+    for node in 0..3 {
+        let mut client = RedisTestClient::connect(&cluster, node);
+        client.expect("pubsub numsub news", "[news :1]").await;
+    }
+
+    let script = INCREMENT.replace("return n", "redis.call('publish', 'news', n) return n");
+    let replies = run_everywhere(&cluster, |client| client.call(&["eval", &script, "1", "n"]));
+    let messages = Vec::from_iter(replies.iter().map(|_| subscriber.reply().unwrap()));
+    assert_each_once(&messages, |number| format!("[message news {number}]"));
 }
 
 #[tokio::test]
