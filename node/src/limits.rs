@@ -14,6 +14,14 @@ pub(crate) const DEADLINE_MAX: Duration = Duration::from_mins(1);
 /// would otherwise send the command again.
 pub(crate) const REDIS_ANSWER_DEFAULT: Duration = Duration::from_millis(1_800);
 
+/// The time that a large Redis command gets in addition, for each key or member beyond the first thousand.
+/// Applying one takes about 40 µs, and a script evaluates it several times before that.
+pub(crate) const REDIS_TIME_PER_ITEM: Duration = Duration::from_micros(200);
+pub(crate) const REDIS_ITEMS_WITHOUT_EXTRA_TIME: usize = 1000;
+
+/// The maximum of that additional time.
+pub(crate) const REDIS_EXTRA_TIME_MAX: Duration = Duration::from_secs(15);
+
 /// Replaces [`REDIS_ANSWER_DEFAULT`] for a `sync` keyspace on long links. A script on several shards takes
 /// five round trips, and needs time for a retry.
 pub(crate) const REDIS_ANSWER_ROUND_TRIPS: u32 = 12;

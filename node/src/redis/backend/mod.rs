@@ -25,15 +25,19 @@ pub(super) mod wait;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
+use az::SaturatingAs;
 use bytes::Bytes;
 use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_proto::kv::v1 as kv;
 
 use crate::access::Permissions;
 use crate::convert::ApiError;
-use crate::limits::BATCH_OPERATIONS_MAX;
+use crate::limits::{
+    BATCH_OPERATIONS_MAX, REDIS_EXTRA_TIME_MAX, REDIS_ITEMS_WITHOUT_EXTRA_TIME, REDIS_TIME_PER_ITEM,
+};
 use crate::service::CallContext;
 use crate::service::{KvService, ShardOp, WireResponse};
 use reorder_buffer::ResultReorderBuffer;
@@ -51,6 +55,8 @@ pub(super) struct KeyspaceClient<'a> {
     pub(super) permissions: Arc<Permissions>,
     timeout: Duration,
     deadline: Instant,
+    /// The most keys and members that the current commands have been found to use.
+    items: AtomicUsize,
 }
 
 impl<'a> KeyspaceClient<'a> {
@@ -66,18 +72,23 @@ impl<'a> KeyspaceClient<'a> {
             permissions,
             timeout,
             deadline: Instant::now() + timeout,
+            items: AtomicUsize::new(0),
         }
     }
 
     /// Returns a copy whose timeout starts now. Commands that process many pages use one copy per
     /// page.
     pub(super) fn with_new_deadline(&self) -> Self {
-        Self::new(
-            self.service,
-            self.keyspace,
-            Arc::clone(&self.permissions),
-            self.timeout,
-        )
+        self.with_time(self.timeout)
+    }
+
+    /// Returns a copy whose deadline is `time` from now.
+    pub(super) fn with_time(&self, time: Duration) -> Self {
+        let permissions = Arc::clone(&self.permissions);
+        Self {
+            deadline: Instant::now() + time,
+            ..Self::new(self.service, self.keyspace, permissions, self.timeout)
+        }
     }
 
     /// Returns the `eventual` read level if this zone has only a mirror of the keyspace, because
@@ -107,7 +118,15 @@ impl<'a> KeyspaceClient<'a> {
     }
 
     pub(super) fn time_left(&self) -> Duration {
-        self.deadline.saturating_duration_since(Instant::now())
+        let items = self.items.load(Ordering::Relaxed);
+        let items = items.saturating_sub(REDIS_ITEMS_WITHOUT_EXTRA_TIME);
+        let extra = REDIS_EXTRA_TIME_MAX.min(REDIS_TIME_PER_ITEM * items.saturating_as::<u32>());
+        (self.deadline + extra).saturating_duration_since(Instant::now())
+    }
+
+    /// Extends the deadline to suit commands that use this many keys and members.
+    pub(super) fn allow_time_for(&self, items: usize) {
+        self.items.fetch_max(items, Ordering::Relaxed);
     }
 
     /// Executes the operations concurrently and returns their results. Operations on the same key
@@ -127,6 +146,8 @@ impl<'a> KeyspaceClient<'a> {
         ops: &[ShardOp],
         on_result: impl FnMut(OpResult) + Send,
     ) {
+        self.allow_time_for(ops.iter().map(ShardOp::named_items).sum());
+
         let mut pipeline = ResultReorderBuffer::new(ops.len(), on_result);
         let mut indexes: Vec<usize> = (0..ops.len()).collect();
         let mut pending = ops.to_vec();

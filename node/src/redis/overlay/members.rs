@@ -10,6 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use az::SaturatingAs;
 use bytes::Bytes;
 use meridian_core::collections::{Draft, MemoryMembers, Writer, check_ops};
 use meridian_proto::kv::v1 as kv;
@@ -195,6 +196,11 @@ impl TxnOverlay {
         })?;
         if let Some(error) = failure_reply(&result.failure) {
             return Err(error);
+        }
+
+        self.accesses += 1 + op.members.len() + result.members.len();
+        if op.action() == Action::RemoveRange {
+            self.accesses += result.count.saturating_as::<usize>();
         }
         let is_counted = !matches!(op.action(), Action::Add | Action::Replace | Action::Trim);
         if op.is_write() && (!is_counted || result.count > 0 || !result.members.is_empty()) {

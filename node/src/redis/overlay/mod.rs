@@ -73,6 +73,8 @@ pub(super) struct TxnOverlay {
     /// The number of keys that commands accessed but that have not been fetched from the store. If
     /// it is not 0, the commands ran on incomplete data, so their outcome is provisional.
     unread_keys: usize,
+    /// The number of accesses to keys, fields and members, which determines how long the transaction takes.
+    pub(super) accesses: usize,
     /// Whether keys may be incremented blindly, without reading their values first.
     pub(super) allows_blind_adds: bool,
     /// The keys that were incremented without reading their stored values (blindly). For these
@@ -99,6 +101,7 @@ impl TxnOverlay {
     }
 
     pub(super) fn lookup(&mut self, key: &Bytes) -> &StoredValue {
+        self.accesses += 1;
         let is_blind = self.blind_keys.contains(key);
         let is_dependency = is_blind
             || matches!(
@@ -286,6 +289,7 @@ impl TxnOverlay {
 
     /// Updates the size of the buffered change to `key`, given its size so far.
     fn resize_change(&mut self, key: &Bytes, resize: impl FnOnce(usize) -> usize) {
+        self.accesses += 1;
         let bytes = self.key_bytes.entry(key.clone()).or_insert_with(|| {
             self.written_bytes += key.len();
             0

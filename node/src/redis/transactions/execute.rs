@@ -24,7 +24,7 @@ use meridian_core::limits::{KEY_SIZE_BYTES_MAX, TRANSACTION_OPERATIONS_MAX};
 use super::commit::CommitOutcome;
 use super::hot_keys::MarkKind;
 use super::injected_bugs::INJECTED_BUGS;
-use super::outcome::{Persistence, TxnOutcome, TxnProgress, contended_error};
+use super::outcome::{Persistence, TxnOutcome, TxnProgress};
 use super::read_set::{ReadMode, ReadSet, WatchedKeys};
 use super::steps::{self, TxnStep, UncommittedResult};
 use crate::limits::{REDIS_READ_BATCH_BYTES_MAX, REDIS_SCRIPT_SCAN_KEYS_MIN};
@@ -120,6 +120,8 @@ impl KeyspaceClient<'_> {
             watched,
         };
 
+        self.allow_time_for(txn.declared_keys.len());
+
         let mut conflicts = 0;
         loop {
             match Box::pin(txn.attempt()).await? {
@@ -131,32 +133,34 @@ impl KeyspaceClient<'_> {
                     return Ok(TxnProgress::Done(outcome));
                 }
             }
-            txn.record_conflict(conflicts);
-            let has_moved =
-                persistence == Persistence::WhileSequencer && self.sequencer().is_some();
-            if persistence < Persistence::WhileSequencer || has_moved {
+
+            // A commit that starts shortly before the deadline would end with an unknown outcome.
+            let is_late = self.time_left() < self.timeout() / 2;
+            txn.record_conflict(is_late || conflicts >= PERSISTENT_CONFLICTS);
+            let must_return = match persistence {
+                Persistence::WhileSequencer => is_late || self.sequencer().is_some(),
+                Persistence::UntilDeadline => self.time_left() < self.timeout() / 4,
+                Persistence::WithoutReads
+                | Persistence::WithoutCommit
+                | Persistence::UntilConflict => true,
+            };
+            if must_return {
                 return Ok(TxnProgress::Conflicted);
             }
-
-            self.pause_after(conflicts).await?;
+            pause_after(conflicts).await;
         }
-    }
-
-    /// Waits before the retry of a transaction that has had `conflicts`. Fails if too little time is left,
-    /// because a commit that starts shortly before the deadline would end with an unknown outcome.
-    pub(super) async fn pause_after(&self, conflicts: u64) -> Result<(), Reply> {
-        let pause = Duration::from_millis(random_seed() % RETRY_DELAY_MS_MAX.min(8 * conflicts));
-        if pause + self.timeout() / 4 >= self.time_left() {
-            return Err(contended_error());
-        }
-        tokio::time::sleep(pause).await;
-        Ok(())
     }
 }
 
+/// Waits before the retry of a transaction that has had `conflicts`.
+pub(super) async fn pause_after(conflicts: u64) {
+    let pause_ms = random_seed() % RETRY_DELAY_MS_MAX.min(8 * conflicts);
+    tokio::time::sleep(Duration::from_millis(pause_ms)).await;
+}
+
 impl OptimisticTransaction<'_> {
-    fn record_conflict(&mut self, conflicts: u64) {
-        if conflicts >= PERSISTENT_CONFLICTS {
+    fn record_conflict(&mut self, is_persistent: bool) {
+        if is_persistent {
             self.reads = ReadMode::Linearizable;
         }
         if !self.watched.is_empty() || self.steps.iter().all(TxnStep::is_read_only) {
@@ -164,7 +168,7 @@ impl OptimisticTransaction<'_> {
         }
 
         // In other modes, the writes may come from other zones, which no queue holds back.
-        let is_starving = conflicts >= PERSISTENT_CONFLICTS && self.backend.has_tentative_reads();
+        let is_starving = is_persistent && self.backend.has_tentative_reads();
         let is_undeclared = |key| self.declared_keys.binary_search(key).is_err();
         let kinds = [
             Some(MarkKind::Key),
@@ -225,6 +229,7 @@ impl OptimisticTransaction<'_> {
             overlay.members.has_content_order =
                 self.backend.has_feature_level(FeatureLevel::CONTENT_ORDER);
             let mut execution = self.run_steps(overlay).await?;
+            self.backend.allow_time_for(execution.overlay.accesses);
             if execution.overlay.members.needs_pushed_list {
                 (self.allows_blind_pushes, to_read) = (false, KeysToRead::default());
                 continue;

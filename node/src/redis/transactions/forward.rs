@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep};
 use super::injected_bugs::INJECTED_BUGS;
 use super::outcome::TxnOutcome;
 use super::steps::TxnStep;
-use crate::limits::{REDIS_FORWARD_BYTES_MAX, REDIS_HOT_KEY_TIME};
+use crate::limits::{REDIS_EXTRA_TIME_MAX, REDIS_FORWARD_BYTES_MAX, REDIS_HOT_KEY_TIME};
 use crate::links::CallFailure;
 use crate::redis::backend::KeyspaceClient;
 use crate::redis::protocol::reply::{Reply, RespVersion};
@@ -118,7 +118,8 @@ impl KeyspaceClient<'_> {
     /// Returns once `target` has missed a heartbeat, or has had the time to queue and to run a transaction.
     async fn wait_for_silence(&self, target: NodeId) {
         let calls = &self.service.calls;
-        let deadline = Instant::now() + 2 * self.timeout() + calls.shared.round_trips.longest();
+        let run_time_max = 3 * self.timeout() + REDIS_EXTRA_TIME_MAX;
+        let deadline = Instant::now() + run_time_max + calls.shared.round_trips.longest();
         while Instant::now() < deadline && !calls.shared.reachability.is_overdue(target) {
             sleep(LIVENESS_INTERVAL).await;
         }

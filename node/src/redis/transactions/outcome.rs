@@ -42,7 +42,8 @@ pub(super) enum Persistence {
     WithoutCommit,
     /// It returns after a conflict.
     UntilConflict,
-    /// Like `UntilDeadline`, but it returns after a conflict if another node is the sequencer.
+    /// It retries conflicts, unless another node is the sequencer or half of its time has passed. Its caller
+    /// then retries it.
     WhileSequencer,
     /// It retries conflicts, and fails when too little time is left.
     UntilDeadline,

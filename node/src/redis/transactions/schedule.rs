@@ -12,8 +12,9 @@
 
 use std::sync::Arc;
 
+use super::execute::pause_after;
 use super::hot_keys::MarkKind;
-use super::outcome::{Persistence, TxnOutcome, TxnProgress};
+use super::outcome::{Persistence, TxnOutcome, TxnProgress, contended_error};
 use super::read_set::WatchedKeys;
 use super::steps::TxnStep;
 use crate::limits::REDIS_FORWARD_HOPS_MAX;
@@ -105,18 +106,21 @@ impl KeyspaceClient<'_> {
         frontend: &RedisFrontend,
     ) -> Result<TxnOutcome, Reply> {
         // A transaction that stayed with a former sequencer could lose every race against the new one.
-        let mut rounds = 0;
+        let (queueing, mut rounds) = (self.with_time(self.time_left() + self.timeout() / 2), 0);
         let outcome = loop {
             if let Some(outcome) = Box::pin(self.forward(steps, protocol, hops_left)).await? {
                 break outcome;
             }
-            let progress = self.transact_in_turn(steps, Persistence::WhileSequencer, frontend);
+            let progress = queueing.transact_in_turn(steps, Persistence::WhileSequencer, frontend);
             if let TxnProgress::Done(outcome) = progress.await? {
                 break outcome;
             }
 
             rounds += 1;
-            self.pause_after(rounds).await?;
+            pause_after(rounds).await;
+            if queueing.time_left().is_zero() {
+                return Err(contended_error());
+            }
         };
 
         if outcome.was_contended {

@@ -38,6 +38,25 @@ impl ShardOp {
         !matches!(self, Self::Get(_) | Self::Metadata(_) | Self::Validate(_))
     }
 
+    /// Returns the number of fields or members that the operation names, or else 1.
+    pub(crate) fn named_items(&self) -> usize {
+        match self {
+            Self::ChangeFields(change) => change.fields.len(),
+            Self::ChangeMembers(change) => {
+                change.ops.iter().map(|op| op.members.len().max(1)).sum()
+            }
+            Self::Get(_)
+            | Self::Metadata(_)
+            | Self::Put(_)
+            | Self::Delete(_)
+            | Self::Add(_)
+            | Self::Expire(_)
+            | Self::Transact(_)
+            | Self::Validate(_)
+            | Self::Unknown => 1,
+        }
+    }
+
     /// Returns a copy of the operation with the given op id (idempotency key), so that it takes
     /// effect only once if it is retried. Reads are unchanged.
     pub(crate) fn with_op_id(&self, op_id: Option<kv::OpId>) -> Self {
