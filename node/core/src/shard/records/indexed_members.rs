@@ -1,5 +1,9 @@
 //! Reads the members of a set, a sorted set or a list through its member index.
 
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+
+use az::SaturatingAs;
 use bytes::Bytes;
 use meridian_causal::{CollectionKind, SiblingSet, StoredMember, SubkeyKind};
 
@@ -8,6 +12,11 @@ use crate::collections::MemberSource;
 use crate::error::Error;
 use crate::store::keys::corruption_error;
 use crate::store::member_index::MemberIndex;
+
+/// The number of single sort keys that a request looks up before it reads them in blocks of this size, and
+/// the number of blocks that it keeps. A loop of pops would otherwise decode the same pages for each pop.
+const BLOCK_KEYS: u64 = 64;
+const BLOCKS_MAX: usize = 16;
 
 /// Decodes the member that the field `name` stores as `set`, if it is visible.
 ///
@@ -35,6 +44,9 @@ pub(in crate::shard) struct IndexedMembers<'r> {
     size: u64,
     index: MemberIndex<'r>,
     has_index: bool,
+    single_lookups: Cell<u64>,
+    /// Sort keys, by the rank of the first.
+    blocks: RefCell<BTreeMap<u64, Vec<Bytes>>>,
 }
 
 impl<'r> IndexedMembers<'r> {
@@ -56,12 +68,24 @@ impl<'r> IndexedMembers<'r> {
             size,
             index,
             has_index,
+            single_lookups: Cell::new(0),
+            blocks: RefCell::default(),
         }))
     }
 
     /// Returns whether operations that depend on the order of the members can be evaluated.
     pub(super) const fn has_index(&self) -> bool {
         self.has_index
+    }
+
+    fn read_sort_keys(&self, first: u64, count: u64) -> Result<Vec<Bytes>, Error> {
+        let (prefix, offset) = self.place_in_index()?;
+        let ranks = offset + first..offset + self.size.min(first.saturating_add(count));
+        let names = self.index.names(self.reader.read, ranks)?;
+        Ok(names
+            .into_iter()
+            .map(|name| name.slice(prefix.len().min(name.len())..))
+            .collect())
     }
 
     /// Returns the bytes that precede each sort key in the index, and the number of entries before the members.
@@ -105,13 +129,20 @@ impl MemberSource for IndexedMembers<'_> {
     }
 
     fn sort_keys(&self, first: u64, count: u64) -> Result<Vec<Bytes>, Error> {
-        let (prefix, offset) = self.place_in_index()?;
-        let ranks = offset + first..offset + self.size.min(first.saturating_add(count));
-        let names = self.index.names(self.reader.read, ranks)?;
-        Ok(names
-            .into_iter()
-            .map(|name| name.slice(prefix.len().min(name.len())..))
-            .collect())
+        if count != 1 || self.single_lookups.replace(self.single_lookups.get() + 1) < BLOCK_KEYS {
+            return self.read_sort_keys(first, count);
+        }
+
+        let (mut blocks, start) = (self.blocks.borrow_mut(), first - first % BLOCK_KEYS);
+        if !blocks.contains_key(&start) {
+            if blocks.len() >= BLOCKS_MAX {
+                blocks.clear();
+            }
+            blocks.insert(start, self.read_sort_keys(start, BLOCK_KEYS)?);
+        }
+        let index = (first - start).saturating_as::<usize>();
+        let key = blocks.get(&start).and_then(|block| block.get(index));
+        Ok(key.cloned().into_iter().collect())
     }
 
     fn load(&self, suffix: &[u8]) -> Result<Option<StoredMember>, Error> {

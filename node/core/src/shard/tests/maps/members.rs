@@ -462,9 +462,14 @@ fn is_too_large(outcome: WriteOutcome, zone: &mut TestZone) -> bool {
 fn large_write_is_rejected_until_the_log_has_its_feature_level() {
     use crate::catalog::feature_level::FeatureLevel;
 
-    let names = Vec::from_iter((0..3000).map(|number| format!("f{number}")));
-    let fields = Vec::from_iter(names.iter().map(|name| (name.as_str(), put("1"))));
-    let members = change(List, [push(ListEnd::Back, &["a"; 3000])]);
+    let names = (0..3000)
+        .map(|number| format!("f{number}"))
+        .collect::<Vec<_>>();
+    let fields = names
+        .iter()
+        .map(|name| (name.as_str(), put("1")))
+        .collect::<Vec<_>>();
+    let members = change(List, [push(ListEnd::Back, &vec!["a"; 3000])]);
     let mut zone = TestZone::new(1);
 
     for level in [FeatureLevel::LARGE_COLLECTIONS, FeatureLevel::LARGE_WRITES] {
@@ -487,5 +492,21 @@ fn large_write_to_a_long_key_is_rejected_for_the_size_of_its_records() {
         let content = change(List, [push(ListEnd::Back, &vec!["a"; count])]);
         let outcome = zone.write(&key, content, WriteIntent::Blind);
         assert_eq!(is_too_large(outcome, &mut zone), is_rejected);
+    }
+}
+
+#[test]
+fn long_request_on_an_indexed_collection_equals_the_same_in_memory() {
+    for kind in CollectionKind::ALL {
+        let (mut rng, mut zone) = (SmallRng::seed_from_u64(2), TestZone::with_counters(1));
+        let mut model = Draft::new(MemoryMembers::default(), Writer::DRY_RUN);
+        for _ in 0..3 {
+            let content = change(kind, (0..800).map(|_| draw_action(&mut rng, kind)));
+            let expected = model.run_all(&content.members().unwrap().ops).unwrap();
+            assert_eq!(
+                results(zone.write("k", content, WriteIntent::Blind)),
+                expected
+            );
+        }
     }
 }
