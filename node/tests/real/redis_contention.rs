@@ -39,6 +39,23 @@ async fn start(zones: &[usize], answer_ms: u32) -> Cluster {
     cluster
 }
 
+/// Starts three zones of one node, of which the last is 60 ms away from the others.
+async fn start_with_distant_zone() -> Cluster {
+    let cluster = start(&[1, 1, 1], 10_000).await;
+    for (node, (from, to)) in (0..3).flat_map(|node| [(node, ("a", "c")), (node, ("b", "c"))]) {
+        let request = admin::FaultDelayRequest {
+            from: from.to_owned(),
+            to: to.to_owned(),
+            delay_ms: 30,
+            one_way: false,
+        };
+        let mut admin = cluster.admin(node).await;
+        admin.fault_delay(request).await.unwrap();
+    }
+
+    cluster
+}
+
 /// Runs `command` ten times on each of three connections to every node, and returns all replies.
 fn run_everywhere(
     cluster: &Cluster,
@@ -91,18 +108,7 @@ async fn contended_scripts_and_moves_of_all_nodes_each_take_effect_once() {
 
 #[tokio::test]
 async fn distant_scripts_are_not_starved_by_writers_that_never_have_a_conflict() {
-    let cluster = start(&[1, 1, 1], 10_000).await;
-    for (node, (from, to)) in (0..3).flat_map(|node| [(node, ("a", "c")), (node, ("b", "c"))]) {
-        let request = admin::FaultDelayRequest {
-            from: from.to_owned(),
-            to: to.to_owned(),
-            delay_ms: 30,
-            one_way: false,
-        };
-        let mut admin = cluster.admin(node).await;
-        admin.fault_delay(request).await.unwrap();
-    }
-
+    let cluster = start_with_distant_zone().await;
     let commands: [&[&str]; 2] = [&["eval", INCREMENT, "1", "n"], &["incr", "m"]];
     for (command, key) in commands.into_iter().zip(["n", "m"]) {
         let is_done = AtomicBool::new(false);
@@ -122,6 +128,36 @@ async fn distant_scripts_are_not_starved_by_writers_that_never_have_a_conflict()
         });
         assert_each_once(&replies, |number| format!(":{number}"));
     }
+}
+
+#[tokio::test]
+async fn distant_reader_of_several_lists_is_not_starved_by_pushes_and_pops() {
+    let cluster = start_with_distant_zone().await;
+    let is_done = AtomicBool::new(false);
+    let work = |mut client: RedisTestClient| {
+        while !is_done.load(Ordering::Relaxed) {
+            assert!(client.request("lpush jobs a").starts_with(':'));
+            assert_eq!(client.request("brpop jobs other 0"), "[jobs a]");
+        }
+    };
+
+    let mut reader = RedisTestClient::connect(&cluster, 2);
+    let replies = std::thread::scope(|scope| {
+        for client in [0, 0, 1, 1].map(|node| RedisTestClient::connect(&cluster, node)) {
+            scope.spawn(move || work(client));
+        }
+        let replies = [(); 5].map(|()| {
+            let commands = ["multi", "exists jobs", "llen other", "llen third"];
+            drop(commands.map(|command| reader.request(command)));
+            reader.request("exec")
+        });
+        is_done.store(true, Ordering::Relaxed);
+        replies
+    });
+    assert!(
+        replies.iter().all(|reply| reply.ends_with(" :0 :0]")),
+        "{replies:?}"
+    );
 }
 
 #[tokio::test]
@@ -176,7 +212,10 @@ async fn contended_script_publishes_once_however_often_it_runs() {
 
     let script = INCREMENT.replace("return n", "redis.call('publish', 'news', n) return n");
     let replies = run_everywhere(&cluster, |client| client.call(&["eval", &script, "1", "n"]));
-    let messages = Vec::from_iter(replies.iter().map(|_| subscriber.reply().unwrap()));
+    let messages = replies
+        .iter()
+        .map(|_| subscriber.reply().unwrap())
+        .collect::<Vec<_>>();
     assert_each_once(&messages, |number| format!("[message news {number}]"));
 }
 

@@ -82,13 +82,19 @@ impl RedisSession {
             return Ok(None);
         };
         self.last_write = Some(LastWrite::Untracked);
-        let reply = if command.is_move {
+        let must_queue = self
+            .frontend
+            .hot_keys
+            .queues_plain_writes(self.backend().keyspace, key);
+        let reply = if command.is_move || must_queue {
+            // Another node may already have encoded the reply.
+            let none = Reply::Encoded(Reply::NullArray.to_bytes(self.protocol));
             let replies = self
                 .transact(vec![blocked.step.clone()], &BTreeMap::new())
                 .await?;
             replies
                 .and_then(|mut replies| replies.pop())
-                .filter(|reply| *reply != Reply::Null)
+                .filter(|reply| ![Reply::Null, Reply::NullArray, none].contains(reply))
         } else {
             let result = self
                 .backend()

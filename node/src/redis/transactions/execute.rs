@@ -52,6 +52,14 @@ enum Attempt {
     Misjudged,
 }
 
+/// The writes that a transaction may commit without reading their keys.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum BlindWrites {
+    None,
+    Adds,
+    AddsAndPushes,
+}
+
 /// The keys that must be read from the store before a transaction's commands run again.
 #[derive(Clone, Debug, Default)]
 struct KeysToRead {
@@ -84,8 +92,9 @@ struct OptimisticTransaction<'a> {
     /// commands.
     needed_keys: KeysToRead,
     has_script: bool,
-    allows_blind_adds: bool,
-    allows_blind_pushes: bool,
+    /// Whether it is outside the queues of contended transactions, and does not move others into them.
+    runs_alone: bool,
+    blind_writes: BlindWrites,
     persistence: Persistence,
     reads: ReadMode,
 }
@@ -99,17 +108,22 @@ impl KeyspaceClient<'_> {
         frontend: &RedisFrontend,
     ) -> Result<TxnProgress, Reply> {
         let has_script = steps.iter().any(TxnStep::is_script);
-        let is_tentative = watched.is_empty()
-            && !steps.iter().all(TxnStep::is_read_only)
-            && self.has_tentative_reads();
+        let runs_alone = !watched.is_empty()
+            || (persistence == Persistence::UntilConflict
+                && steps.iter().all(TxnStep::is_read_only));
+        let is_tentative = !runs_alone && self.has_tentative_reads();
         let mut txn = OptimisticTransaction {
             backend: self,
             frontend,
             declared_keys: valid_keys(steps.iter()),
             needed_keys: KeysToRead::default(),
             has_script,
-            allows_blind_adds: !has_script,
-            allows_blind_pushes: !has_script,
+            runs_alone,
+            blind_writes: if has_script {
+                BlindWrites::None
+            } else {
+                BlindWrites::AddsAndPushes
+            },
             persistence,
             reads: if is_tentative {
                 ReadMode::Tentative
@@ -163,7 +177,7 @@ impl OptimisticTransaction<'_> {
         if is_persistent {
             self.reads = ReadMode::Linearizable;
         }
-        if !self.watched.is_empty() || self.steps.iter().all(TxnStep::is_read_only) {
+        if self.runs_alone {
             return;
         }
 
@@ -222,16 +236,17 @@ impl OptimisticTransaction<'_> {
             overlay.time_us = now_us;
             overlay.set_listings(Arc::clone(&listings));
             overlay.publisher = Some(Publisher::new(self.backend));
-            overlay.allows_blind_adds = self.allows_blind_adds && read_set.is_empty();
+            overlay.allows_blind_adds =
+                self.blind_writes != BlindWrites::None && read_set.is_empty();
             overlay.set_member_results(read_set.member_results.clone());
             (overlay.members.seed, overlay.members.allows_blind_pushes) =
-                (seed, self.allows_blind_pushes);
+                (seed, self.blind_writes == BlindWrites::AddsAndPushes);
             overlay.members.has_content_order =
                 self.backend.has_feature_level(FeatureLevel::CONTENT_ORDER);
             let mut execution = self.run_steps(overlay).await?;
             self.backend.allow_time_for(execution.overlay.accesses);
             if execution.overlay.members.needs_pushed_list {
-                (self.allows_blind_pushes, to_read) = (false, KeysToRead::default());
+                (self.blind_writes, to_read) = (BlindWrites::Adds, KeysToRead::default());
                 continue;
             }
             to_read = self.missing_keys(&execution.overlay, read_set)?;
@@ -325,7 +340,7 @@ impl OptimisticTransaction<'_> {
                 }
                 CommitOutcome::Conflict => Attempt::Ended(TxnProgress::Conflicted),
                 CommitOutcome::BlindAddFailed => {
-                    (self.allows_blind_adds, self.allows_blind_pushes) = (false, false);
+                    self.blind_writes = BlindWrites::None;
                     Attempt::Misjudged
                 }
             },

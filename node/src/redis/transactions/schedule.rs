@@ -32,10 +32,25 @@ impl KeyspaceClient<'_> {
         protocol: RespVersion,
         frontend: &RedisFrontend,
     ) -> Result<TxnOutcome, Reply> {
-        // A watched key would abort a whole batch, and a reader makes no other transaction conflict.
-        if !watched.is_empty() || steps.iter().all(TxnStep::is_read_only) {
+        // A watched key would abort a whole batch.
+        if !watched.is_empty() {
             let progress = self.transact(steps, watched, Persistence::UntilDeadline, frontend);
             return progress.await?.into_outcome();
+        }
+        // A reader makes no other transaction conflict, so it queues only after a conflict of its own.
+        if steps.iter().all(TxnStep::is_read_only) {
+            let progress = self.transact(
+                Arc::clone(&steps),
+                watched,
+                Persistence::UntilConflict,
+                frontend,
+            );
+            if let TxnProgress::Done(outcome) = progress.await? {
+                return Ok(outcome);
+            }
+            return self
+                .run_contended(&steps, protocol, REDIS_FORWARD_HOPS_MAX, frontend)
+                .await;
         }
 
         let has_mark = |kind| frontend.hot_keys.has(kind, self.keyspace, &steps);
