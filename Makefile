@@ -169,7 +169,7 @@ analytics-check: ## Run python-check with Spark and Dask as well
 grpc-check: binaries ## Run the examples of docs/guides/grpc.md against a temporary cluster
 	@chaos/e2e/grpc-check.sh "$(BIN_DIR)"
 
-redis-check: binaries ## Compare replies with Redis, and run Redis client libraries against a temporary cluster
+redis-check: binaries ## Compare replies with Redis, and run Redis libraries and job queues against temporary clusters (PART=clients, PART=queues)
 	@chaos/e2e/redis-check.sh "$(BIN_DIR)"
 
 console-check: binaries ## Test the web console in a browser against a temporary cluster

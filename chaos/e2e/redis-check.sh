@@ -1,10 +1,13 @@
 #!/usr/bin/env bash
 # Holds the door for clients of Redis against Redis itself, and tries it with the programs that docs/guides/redis.md names; on
 # three zones of its own, one of which is cut off meanwhile. Expects kv and kv-node in BIN_DIR.
+# PART=queues runs only the job queues across zones, and PART=clients everything else.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
 export PATH="${1:?usage: redis-check.sh BIN_DIR}:$PATH"
+part=${PART:-all}
+[[ $part =~ ^(all|clients|queues)$ ]] || { echo "PART must be all, clients or queues" >&2; exit 2; }
 deploy/prerequisites.sh redis-server php-cli php-redis php-illuminate-cache php-illuminate-redis ruby ruby-redis ruby-activesupport \
     ruby-sidekiq php-illuminate-queue php-symfony-cache php-symfony-lock openssl
 tools=$(python/venv.sh redis 'redis>=8,<9' 'django>=5.2,<7' 'django-redis>=6,<8' 'celery>=5.5,<6' 'limits>=5,<6' 'throttled-py>=3,<4' \
@@ -19,6 +22,9 @@ end_others() {
     if [[ -f $work/redis.pid ]]; then kill "$(<"$work/redis.pid")"; fi
 }
 
+if [[ $part != clients ]]; then "$tools/bin/python" -B chaos/e2e/redis/job_queues.py "$work" "$queue_tools/bin/python"; fi
+if [[ $part == queues ]]; then exit; fi
+
 start_demo
 redis-server --port 0 --unixsocket "$work/redis.sock" --save '' --dir "$work" --pidfile "$work/redis.pid" --daemonize yes >/dev/null
 host=${KV_ENDPOINTS%%:*}
@@ -30,7 +36,6 @@ host=${KV_ENDPOINTS%%:*}
 "$tools/bin/python" -B chaos/e2e/redis/large_hashes.py "$work" "$work/redis.sock"
 "$tools/bin/python" -B chaos/e2e/redis/members.py "$work" "$work/redis.sock"
 "$tools/bin/python" -B chaos/e2e/redis/migration.py "$work"
-"$tools/bin/python" -B chaos/e2e/redis/job_queues.py "$work"
 "$queue_tools/bin/python" -B chaos/e2e/redis/collection_programs.py "$work"
 "$tools/bin/python" -B chaos/e2e/redis/zones.py
 for pipeline in 1 16; do

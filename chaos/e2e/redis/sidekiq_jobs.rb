@@ -1,4 +1,4 @@
-# A Sidekiq job that records each of its runs. Run with FIRST and COUNT, this file enqueues jobs.
+# A Sidekiq job that records each of its runs in the file RUNS. Run with a count, this file enqueues jobs, some of them for later.
 require "sidekiq"
 
 Redis.silence_deprecations = true
@@ -7,13 +7,14 @@ class Record
   include Sidekiq::Worker
 
   def perform(number)
-    Sidekiq.redis { |redis| redis.hincrby("runs:sidekiq", number, 1) }
+    File.write(ENV["RUNS"], "#{number}\n", mode: "a")
   end
 end
 
 Sidekiq.configure_server { Sidekiq.options[:poll_interval_average] = 1 }
 
 if $PROGRAM_NAME == __FILE__
-  first, count = ARGV.map(&:to_i)
-  (first...first + count).each { |number| number % 10 == 0 ? Record.perform_in(0.5, number) : Record.perform_async(number) }
+  later, now = (0...ARGV[0].to_i).partition { |number| number < 3 }
+  later.each { |number| Record.perform_in(0.5, number) }
+  now.each_slice(200) { |numbers| Sidekiq::Client.push_bulk("class" => Record, "args" => numbers.map { |number| [number] }) }
 end
