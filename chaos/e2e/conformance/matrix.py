@@ -87,6 +87,9 @@ class Matrix:
         """Checks that `kv health`, `kv status` and /readyz agree with what the clients experienced."""
         cluster = self.cluster
         health, headline = cluster.try_kv("health"), cluster.headline()
+        if "Redis command" in headline:
+            # The cells send writes that a mirror must reject. That warning reports no outage.
+            headline = headline.partition(". ")[2]
         misjudged = [node.name for node in cluster.nodes if cluster.is_ready(node) == (node is report.faulty)]
 
         reports = {}
