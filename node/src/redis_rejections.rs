@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use crate::limits::{REDIS_REJECTION_REPORT_TIME, REDIS_REJECTIONS_REPORTED_MAX};
 use crate::links::log_limiter::LogLimiter;
 
-/// A reason to reject a command, and what to do about it.
+/// The reason for a rejected command, with the recommended action.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Cause {
     pub(crate) reason: &'static str,

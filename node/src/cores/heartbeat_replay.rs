@@ -84,7 +84,7 @@ impl ThreadCpuTime {
     }
 }
 
-/// What a core has done since the previous check.
+/// The activity of a core since the previous check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum CoreActivity {
     Turning,

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use super::steps::TxnStep;
 use crate::limits::{REDIS_HOT_KEY_TIME, REDIS_HOT_KEYS_MAX, REDIS_HOT_KEYS_PER_STEP_MAX};
 
-/// What a mark applies to.
+/// The scope of a mark.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum MarkKind {
     /// The transactions that declare a key.
@@ -49,7 +49,7 @@ impl MarkKind {
 #[derive(Debug)]
 struct Mark {
     end: Instant,
-    /// The time from which the other nodes may be told of the mark again.
+    /// The earliest time at which the mark is announced to the other nodes again.
     announce_from: Instant,
 }
 
