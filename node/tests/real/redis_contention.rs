@@ -245,6 +245,25 @@ async fn commands_on_one_collection_keep_the_rules_of_multi() {
 }
 
 #[tokio::test]
+async fn transaction_that_only_reads_waits_through_an_election() {
+    let mut cluster = start(&[1, 1, 1], 20_000).await;
+    let mut client = RedisTestClient::connect(&cluster, 0);
+    client.expect("mset a 1 b 2 c 3 d 4", "+OK").await;
+    let script = "return redis.call('mget', 'a', 'b', 'c', 'd')";
+
+    for killed in 0..3 {
+        let mut reader = RedisTestClient::connect(&cluster, (killed + 1) % 3);
+        reader.expect("mget a b c d", "[1 2 3 4]").await;
+        cluster.kill(killed);
+        assert_eq!(reader.call(&["eval", script, "0"]), "[1 2 3 4]");
+        cluster.spawn(killed);
+        cluster.wait_ready(killed);
+        let mut restarted = RedisTestClient::connect(&cluster, killed);
+        restarted.expect("mget a b c d", "[1 2 3 4]").await;
+    }
+}
+
+#[tokio::test]
 async fn without_a_quorum_scripts_return_no_local_data_and_blocked_pops_wait() {
     let mut cluster = start(&[1, 1, 1], 500).await;
     let mut client = RedisTestClient::connect(&cluster, 0);

@@ -38,6 +38,8 @@ use crate::convert::ApiError;
 use crate::limits::{
     BATCH_OPERATIONS_MAX, REDIS_EXTRA_TIME_MAX, REDIS_ITEMS_WITHOUT_EXTRA_TIME, REDIS_TIME_PER_ITEM,
 };
+use crate::redis::protocol::errors;
+use crate::redis::protocol::reply::Reply;
 use crate::service::CallContext;
 use crate::service::{KvService, ShardOp, WireResponse};
 use reorder_buffer::ResultReorderBuffer;
@@ -183,6 +185,25 @@ impl<'a> KeyspaceClient<'a> {
     pub(super) async fn execute_one(&self, op: ShardOp) -> OpResult {
         let result = self.execute_all(&[op]).await.pop();
         result.unwrap_or_else(|| Err(Box::new(ApiError::no_response(None).into_wire())))
+    }
+
+    /// Calls `read` until it succeeds, fails permanently or times out. It gets at least the whole timeout,
+    /// counted from this call.
+    pub(super) async fn read_with_retries<T, F: Future<Output = Result<T, ApiError>>>(
+        &self,
+        read: impl Fn(Duration) -> F,
+    ) -> Result<T, Reply> {
+        let backend = self.with_time(self.timeout.max(self.time_left()));
+        loop {
+            let error = match read(backend.time_left()).await {
+                Ok(found) => return Ok(found),
+                Err(failure) => failure.into_wire(),
+            };
+            match retry_delay(&error).filter(|pause| *pause < backend.time_left()) {
+                Some(pause) => tokio::time::sleep(pause).await,
+                None => return Err(errors::from_service(&error)),
+            }
+        }
     }
 
     /// Sends the operations once, without retries. Passes each result to `on_result` as it arrives,

@@ -1,8 +1,6 @@
 //! Operations on all keys of a keyspace, for `SCAN`, `KEYS`, `DBSIZE` and `FLUSHDB`. They proceed
 //! page by page and visit each key once.
 
-use std::time::Duration;
-
 use az::SaturatingAs;
 use bytes::Bytes;
 use meridian_core::api::redis_script_keys::{self, is_script_key};
@@ -10,7 +8,6 @@ use meridian_proto::kv::v1 as kv;
 
 use super::scan_cursors::{ScanCursors, ScanPosition};
 use super::{KeyspaceClient, OpResult};
-use crate::convert::ApiError;
 use crate::glob;
 use crate::redis::protocol::arguments::{self, is_keyword};
 use crate::redis::protocol::errors;
@@ -142,26 +139,6 @@ impl KeyspaceClient<'_> {
             )
         })
         .await
-    }
-
-    /// Calls `read` until it succeeds, fails permanently or times out. The timeout starts with this
-    /// call.
-    async fn read_with_retries<T, F: Future<Output = Result<T, ApiError>>>(
-        &self,
-        read: impl Fn(Duration) -> F,
-    ) -> Result<T, Reply> {
-        let backend = self.with_new_deadline();
-        loop {
-            let error = match read(backend.time_left()).await {
-                Ok(found) => return Ok(found),
-                Err(failure) => failure.into_wire(),
-            };
-            let pause = super::retries::retry_delay(&error);
-            match pause.filter(|pause| *pause < backend.time_left()) {
-                Some(pause) => tokio::time::sleep(pause).await,
-                None => return Err(errors::from_service(&error)),
-            }
-        }
     }
 
     /// Returns one page of a `SCAN`. Examines at least `keys_min` keys, even if `COUNT` is lower.

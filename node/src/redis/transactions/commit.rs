@@ -129,16 +129,16 @@ impl KeyspaceClient<'_> {
     /// Checks that the keys of a read-only transaction are unchanged, which proves that all values
     /// that it read were current at the same time.
     async fn validate_reads(&self, compare: Vec<kv::Compare>) -> Result<CommitOutcome, Reply> {
-        let access = CallContext::new(&self.permissions, self.time_left());
-        match self
-            .service
-            .comparisons_hold(self.keyspace, compare, access)
-            .await
-        {
-            Ok(true) => Ok(CommitOutcome::Committed(BTreeMap::new())),
-            Ok(false) => Ok(CommitOutcome::Conflict),
-            Err(failure) => Err(errors::from_service(&failure.into_wire())),
-        }
+        let holds = self.read_with_retries(|timeout| {
+            let access = CallContext::new(&self.permissions, timeout);
+            self.service
+                .comparisons_hold(self.keyspace, compare.clone(), access)
+        });
+        Ok(if holds.await? {
+            CommitOutcome::Committed(BTreeMap::new())
+        } else {
+            CommitOutcome::Conflict
+        })
     }
 
     fn read_only_error(&self) -> Reply {
