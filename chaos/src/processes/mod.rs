@@ -48,6 +48,7 @@ pub(crate) mod recording_writer;
 pub mod redis;
 mod repeated_runs;
 mod replication_backlog;
+mod shard_leaders;
 pub mod shutdown_signals;
 mod three_zone_cluster;
 mod timed_client;

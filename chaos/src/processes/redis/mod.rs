@@ -24,12 +24,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::{Duration, Instant};
 
-use az::SaturatingAs as _;
 use clap::Args;
 use meridian_client::proto::admin::v1 as admin;
-use meridian_client::proto::kv::v1::read_level::Kind;
-use meridian_core::catalog::shard_of;
-use meridian_core::ids::ShardId;
 use rand::rngs::SmallRng;
 use rand::seq::SliceRandom as _;
 use rand::{Rng, SeedableRng};
@@ -38,8 +34,8 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use super::experiment_runner::{ExperimentFailures, ExperimentReport, ExperimentRunner};
+use super::shard_leaders::newest_leader;
 use super::three_zone_cluster::{ThreeZoneCluster, ThreeZoneOptions, error_text};
-use super::timed_client::read_level_of;
 use super::topology::TopologyNode;
 use connection::NonRetryingConnection;
 use hot_keys::HotOperation;
@@ -276,14 +272,8 @@ async fn inject_faults(
         sleep(Duration::from_millis(rng.random_range(FAULT_PAUSE_MS))).await;
 
         // The leader of shard 0 runs the contended transactions, so it gets more than its share.
-        let shard = ShardId(
-            rng.random_range(0..2 * SHARDS)
-                .saturating_sub(SHARDS)
-                .saturating_as(),
-        );
-        let mut keys = (0..u8::MAX).map(|number| format!("probe-{number}"));
-        let key = keys.find(|key| shard_of(key.as_bytes(), SHARDS.saturating_as()) == shard);
-        Box::pin(inject_fault(zones, fault, &key.unwrap_or_default())).await?;
+        let shard = rng.random_range(0..2 * SHARDS).saturating_sub(SHARDS);
+        Box::pin(inject_fault(zones, fault, shard)).await?;
     }
     sleep(Duration::from_millis(FAULT_PAUSE_MS.end)).await;
     Ok(())
@@ -310,14 +300,14 @@ async fn start_cluster(args: &RedisArgs, dir: &Path) -> Result<ThreeZoneCluster,
     Ok(zones)
 }
 
-/// Injects a fault at the leader of the shard of `key`, waits, and then restarts the node or heals
+/// Injects a fault at the leader of `shard`, waits, and then restarts the node or heals
 /// the partition.
 async fn inject_fault(
     zones: &mut ThreeZoneCluster,
     fault: LeaderFault,
-    key: &str,
+    shard: u32,
 ) -> Result<(), String> {
-    let (zone, node) = with_retries(async || find_leader(zones, key).await).await?;
+    let (zone, node) = with_retries(async || find_leader(zones, shard).await).await?;
     match fault {
         LeaderFault::Kill => {
             zones.cluster.kill(&node.name)?;
@@ -334,17 +324,14 @@ async fn inject_fault(
     }
 }
 
-/// Returns the zone index and the node of the current leader of the shard of `key`.
-async fn find_leader(zones: &ThreeZoneCluster, key: &str) -> Result<(usize, TopologyNode), String> {
-    let (_, response) = zones
-        .timed_client(0)?
-        .get(KEYSPACE, key, read_level_of(Kind::Linearizable))
-        .await;
-    let leader = response
-        .map_err(error_text)?
-        .served_by
-        .unwrap_or_default()
-        .node;
+/// Returns the zone index and the node of the current leader of `shard`.
+async fn find_leader(
+    zones: &ThreeZoneCluster,
+    shard: u32,
+) -> Result<(usize, TopologyNode), String> {
+    let leader = newest_leader(&zones.admin(), KEYSPACE, shard).await;
+    let leader = leader.ok_or_else(|| format!("shard {shard} has no leader"))?;
+
     let mut nodes = zones.cluster.topology.nodes().into_iter().enumerate();
     nodes
         .find(|(_, node)| node.name == leader)

@@ -18,13 +18,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use meridian_client::proto::admin::v1 as wire;
 use meridian_client::{Client, Revision, Watch, WatchQuery};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use super::cluster::{Cluster, ClusterConfig};
 use super::harness::{ClientThreads, report_error, report_violations, run_in_temp_dir};
+use super::shard_leaders::newest_leader;
 use super::topology::{ClusterShape, TopologyNode};
 use sequence_checker::SequenceChecker;
 use writers::{FinalKeyState, WriterProgress};
@@ -184,21 +184,9 @@ async fn wait_for_leader(
 ) -> Result<String, String> {
     let deadline = Instant::now() + LEADER_TIME_MAX;
     while Instant::now() < deadline {
-        let call = |node: meridian_client::NodeAdmin| async move {
-            node.topology(wire::TopologyRequest {}).await
-        };
-        let responses = client.admin().each_node(call).await;
-        let hints = responses
-            .into_iter()
-            .filter_map(|(_, topology)| topology.ok())
-            .flat_map(|topology| topology.leaders);
-        let newest = hints
-            .filter(|hint| {
-                hint.keyspace == meridian_client::DEFAULT_KEYSPACE && hint.shard == shard
-            })
-            .max_by_key(|hint| hint.term);
-        if let Some(hint) = newest.filter(|hint| Some(hint.node.as_str()) != former) {
-            return Ok(hint.node);
+        let newest = newest_leader(&client.admin(), meridian_client::DEFAULT_KEYSPACE, shard).await;
+        if let Some(leader) = newest.filter(|leader| Some(leader.as_str()) != former) {
+            return Ok(leader);
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
