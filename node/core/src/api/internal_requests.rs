@@ -155,6 +155,9 @@ pub enum InternalRequest {
         /// The keyspace.
         keyspace: KeyspaceId,
     },
+    /// Like `Prepare`, if the `otherwise` branch writes another number of shards, which is the second
+    /// field.
+    PrepareBranches(PrepareRequest, u16),
 }
 
 /// A request for one page of a generation, from one replica of a mirrored shard to the other.
@@ -212,7 +215,8 @@ pub struct PrepareRequest {
     pub op_id: OpId,
     /// The anchor shard, which stores the decision to commit or abort.
     pub anchor: ShardId,
-    /// The number of participating shards.
+    /// The number of shards that the `then` branch writes. Before feature level `WRITTEN_PARTS`, it also
+    /// counts those that are only read.
     pub parts: u16,
     /// The comparisons and actions for this shard.
     pub part: TransactionPart,
@@ -284,7 +288,9 @@ impl InternalRequest {
     /// Returns the keyspace and shard that this request addresses.
     pub fn target_shard(&self) -> (KeyspaceId, ShardId) {
         match self {
-            Self::Prepare(prepare) => (prepare.keyspace, prepare.shard),
+            Self::Prepare(prepare) | Self::PrepareBranches(prepare, _) => {
+                (prepare.keyspace, prepare.shard)
+            }
             Self::Read { shard, read } => (read.keyspace, *shard),
             Self::Resolve {
                 keyspace, shard, ..

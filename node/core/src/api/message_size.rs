@@ -139,7 +139,9 @@ fn query_size(query: &Query) -> usize {
 
 fn internal_request_size(inner: &InternalRequest) -> usize {
     match inner {
-        InternalRequest::Prepare(prepare) => prepare.part.encoded_bytes() + OVERHEAD,
+        InternalRequest::Prepare(prepare) | InternalRequest::PrepareBranches(prepare, _) => {
+            prepare.part.encoded_bytes() + OVERHEAD
+        }
         InternalRequest::ViewConfirm { pins, .. } => pins.len() * 16 + OVERHEAD,
         InternalRequest::Resolve { .. }
         | InternalRequest::QueryOutcome { .. }

@@ -254,6 +254,16 @@ pub struct TransactionPart {
 }
 
 impl TransactionPart {
+    /// Returns whether the `then` branch, if `succeeded`, or else the `otherwise` branch has a write.
+    pub(crate) fn writes_in(&self, succeeded: bool) -> bool {
+        let branch = if succeeded {
+            &self.then
+        } else {
+            &self.otherwise
+        };
+        branch.iter().any(TransactionAction::is_write)
+    }
+
     /// Returns every key that the part compares, reads or writes, possibly with duplicates.
     pub(crate) fn keys(&self) -> impl Iterator<Item = &Bytes> {
         let actions = self
@@ -265,6 +275,28 @@ impl TransactionPart {
             .iter()
             .filter_map(TransactionComparison::key)
             .chain(actions)
+    }
+}
+
+/// The number of shards that each branch of a transaction writes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WrittenParts {
+    /// The number for the `then` branch.
+    pub then: u16,
+    /// The number for the `otherwise` branch.
+    pub otherwise: u16,
+}
+
+impl WrittenParts {
+    pub(crate) fn count<'a>(parts: impl Iterator<Item = &'a TransactionPart>) -> Self {
+        parts.fold(Self::default(), |sum, part| Self {
+            then: sum.then + u16::from(part.writes_in(true)),
+            otherwise: sum.otherwise + u16::from(part.writes_in(false)),
+        })
+    }
+
+    pub(crate) const fn of_branch(self, succeeded: bool) -> u16 {
+        if succeeded { self.then } else { self.otherwise }
     }
 }
 

@@ -179,6 +179,9 @@ impl FeatureLevel {
     /// Same level as `CATALOG_SECTIONS`.
     pub const LARGE_WRITES: Self = Self::CATALOG_SECTIONS;
 
+    /// The tag of a transaction counts only the shards that it writes. Same level as `CATALOG_SECTIONS`.
+    pub const WRITTEN_PARTS: Self = Self::CATALOG_SECTIONS;
+
     /// The newest level that this release supports.
     pub const NEWEST: Self = Self::CATALOG_SECTIONS;
 

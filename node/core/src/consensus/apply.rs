@@ -372,8 +372,8 @@ fn observe_results(
 fn observe_stages(command: &Command, out: &mut Outputs) {
     for op in &command.ops {
         let (id, stage) = match op {
-            Op::Prepare(op) => (op.id, CrashPoint::Prepared),
-            Op::Decide(op) | Op::DecideWithReads(op, _) => (op.id, CrashPoint::Decided),
+            Op::Prepare(op) | Op::PrepareBranches(op, _) => (op.id, CrashPoint::Prepared),
+            Op::Decide(op) | Op::DecideWithReads(op, ..) => (op.id, CrashPoint::Decided),
             Op::Resolve(op) => (op.id, CrashPoint::Resolved),
             Op::ForgetDecisions { ids } => (
                 ids.first().copied().unwrap_or_default(),

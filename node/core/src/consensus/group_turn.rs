@@ -469,8 +469,8 @@ fn op_waiter(op: &Op) -> Option<ProposalWaiter> {
         | Op::Adopt(_)
         | Op::ForgetDecisions { .. } => None,
         Op::Transact(op) => Some(op.waiter),
-        Op::Prepare(op) => Some(op.waiter),
-        Op::Decide(op) | Op::DecideWithReads(op, _) => Some(op.waiter),
+        Op::Prepare(op) | Op::PrepareBranches(op, _) => Some(op.waiter),
+        Op::Decide(op) | Op::DecideWithReads(op, ..) => Some(op.waiter),
         Op::Resolve(op) => Some(op.waiter),
     }
 }

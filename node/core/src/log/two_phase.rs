@@ -43,7 +43,8 @@ pub struct PrepareOp {
     pub op_id: OpId,
     /// The shard that decides whether the transaction commits.
     pub anchor: ShardId,
-    /// The number of participating shards.
+    /// The number of shards that the `then` branch writes. Before feature level `WRITTEN_PARTS`, it also
+    /// counts those that are only read.
     pub parts: u16,
     /// This shard's part of the transaction.
     pub part: TransactionPart,

@@ -90,7 +90,8 @@ impl<'a> NeededValues<'a> {
             };
             Self::for_transaction(&transaction.compare, [&transaction.then, otherwise])
         } else if let Request::Internal(inner) = request
-            && let InternalRequest::Prepare(prepare) = &**inner
+            && let InternalRequest::Prepare(prepare) | InternalRequest::PrepareBranches(prepare, _) =
+                &**inner
         {
             let part = &prepare.part;
             Self::for_transaction(&part.compare, [&part.then, &part.otherwise])

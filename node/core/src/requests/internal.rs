@@ -188,6 +188,7 @@ impl Core {
                 return None;
             }
             InternalRequest::Prepare(_)
+            | InternalRequest::PrepareBranches(..)
             | InternalRequest::Resolve { .. }
             | InternalRequest::QueryOutcome { .. }
             | InternalRequest::ViewPin { .. }
@@ -210,11 +211,9 @@ impl Core {
     ) {
         let group_id = routed.group;
         let reason = match request {
-            InternalRequest::Prepare(part) => {
-                return self.with_group(group_id, |replica, node, tracker| {
-                    replica.group.count_prepare(node, routed.origin);
-                    propose_prepare(&mut replica.group.proposer(), node, tracker, routed, part);
-                });
+            InternalRequest::Prepare(part) => return self.handle_prepare(routed, part, None),
+            InternalRequest::PrepareBranches(part, parts) => {
+                return self.handle_prepare(routed, part, Some(parts));
             }
             InternalRequest::Resolve { id, verdict, .. } => {
                 self.with_proposer(group_id, |proposer, node, tracker| {
@@ -277,6 +276,19 @@ impl Core {
             | InternalRequest::ZoneKeyState { .. } => return,
         };
         self.await_read_index(routed, reason);
+    }
+
+    fn handle_prepare(
+        &mut self,
+        routed: &RoutedRequest,
+        part: PrepareRequest,
+        otherwise_parts: Option<u16>,
+    ) {
+        self.with_group(routed.group, |replica, node, tracker| {
+            replica.group.count_prepare(node, routed.origin);
+            let proposer = &mut replica.group.proposer();
+            propose_prepare(proposer, node, tracker, routed, part, otherwise_parts);
+        });
     }
 
     /// Delivers `result` to a waiter: as the response to its request, or to the component of the
@@ -401,6 +413,7 @@ fn propose_prepare(
     tracker: &mut RequestTracker,
     routed: &RoutedRequest,
     prepare: PrepareRequest,
+    otherwise_parts: Option<u16>,
 ) {
     let actions = prepare.part.then.iter().chain(&prepare.part.otherwise);
     let needs_space = needs_disk_space(actions);
@@ -409,7 +422,7 @@ fn propose_prepare(
     }
     let reason = WaitReason::Write(proposer.id(), prepare.op_id, 1);
     if let Some(ticket) = tracker.register_request(routed, reason) {
-        proposer.enqueue(Op::Prepare(Box::new(PrepareOp {
+        let op = Box::new(PrepareOp {
             id: prepare.id,
             op_id: prepare.op_id,
             anchor: prepare.anchor,
@@ -417,7 +430,11 @@ fn propose_prepare(
             part: prepare.part,
             abort_on_mismatch: prepare.reject_on_mismatch,
             waiter: node.proposal_waiter(ticket),
-        })));
+        });
+        proposer.enqueue(match otherwise_parts {
+            Some(parts) => Op::PrepareBranches(op, parts),
+            None => Op::Prepare(op),
+        });
     }
 }
 

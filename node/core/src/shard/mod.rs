@@ -288,9 +288,12 @@ impl Applier<'_, '_, '_> {
             } => self.enter_quarantine(*incarnation, *resume),
             Op::TakeIncarnation { old, new } => self.switch_incarnation(*old, *new)?,
             Op::Transact(op) => self.apply_transaction(op)?,
-            Op::Prepare(op) => self.apply_prepare(op)?,
-            Op::Decide(op) => self.apply_decision(op, &ParticipantReads::default())?,
-            Op::DecideWithReads(op, reads) => self.apply_decision(op, reads)?,
+            Op::Prepare(op) => self.apply_prepare(op, None)?,
+            Op::PrepareBranches(op, parts) => self.apply_prepare(op, Some(*parts))?,
+            Op::Decide(op) => self.apply_decision(op, &ParticipantReads::default(), None)?,
+            Op::DecideWithReads(op, reads, parts) => {
+                self.apply_decision(op, reads, Some(*parts))?
+            }
             Op::Resolve(op) => self.apply_resolution(op)?,
             Op::ForgetDecisions { ids } => self.remove_decisions(ids),
             Op::LeaseAcquire(acquire) => self.acquire_lease(acquire)?,

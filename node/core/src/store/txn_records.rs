@@ -17,8 +17,13 @@ pub struct TransactionIntent {
     pub tag: u128,
     /// The transaction's anchor shard: the participant that stores the decision to commit.
     pub anchor: ShardId,
-    /// The number of participating shards.
+    /// The number of shards that the `then` branch writes. Before feature level `WRITTEN_PARTS`, it also
+    /// counts those that are only read.
     pub participants: u16,
+    /// The number of shards that the `otherwise` branch writes, if it differs. The record has it after
+    /// the other fields.
+    #[serde(skip)]
+    pub otherwise_parts: Option<u16>,
     /// Whether all of the transaction's comparisons on this shard's keys hold.
     pub comparisons_hold: bool,
     /// The keys that were compared or read. They are locked against writes.
@@ -62,6 +67,12 @@ pub struct CommitDecision {
 }
 
 impl TransactionIntent {
+    /// Returns the number of shards that the branch which ran writes.
+    pub fn written_parts(&self, succeeded: bool) -> u16 {
+        let differing = self.otherwise_parts.filter(|_| !succeeded);
+        differing.unwrap_or(self.participants)
+    }
+
     /// Returns the writes of the `then` branch if `succeeded` (all comparisons held), and those of
     /// the `otherwise` branch if not.
     pub fn writes(&self, succeeded: bool) -> &[IntentWrite] {

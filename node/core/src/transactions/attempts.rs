@@ -2,9 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use az::SaturatingAs;
+
+use crate::api::internal_requests::{InternalRequest, PrepareRequest};
 use crate::api::request_origin::RequestOrigin;
 use crate::api::stored_reads::ParticipantReads;
-use crate::api::transaction::{PrepareVote, Transaction, TransactionId, TransactionPart};
+use crate::api::transaction::{
+    PrepareVote, Transaction, TransactionId, TransactionPart, WrittenParts,
+};
 use crate::ids::{GroupId, KeyspaceId, ShardId};
 
 /// The coordinator's state for one attempt of a transaction over several shards.
@@ -19,6 +24,8 @@ pub(crate) struct CoordinatedAttempt {
     pub(super) term: u64,
     pub(super) transaction: Transaction,
     pub(super) parts: BTreeMap<ShardId, TransactionPart>,
+    /// `None` while the anchor's log is below feature level `WRITTEN_PARTS`.
+    pub(super) written_parts: Option<WrittenParts>,
     pub(super) votes: BTreeMap<ShardId, PrepareVote>,
     pub(super) is_deciding: bool,
 }
@@ -57,6 +64,28 @@ impl CoordinatedAttempt {
     pub(super) fn participants(&self) -> Vec<ShardId> {
         let shards = self.parts.keys().copied();
         shards.filter(|shard| *shard != self.anchor.shard).collect()
+    }
+
+    /// Returns the request that prepares the part of `shard` for the attempt `id`.
+    pub(super) fn prepare_request(&self, id: TransactionId, shard: ShardId) -> InternalRequest {
+        let all_parts = self.parts.len().saturating_as::<u16>();
+        let prepare = PrepareRequest {
+            keyspace: self.transaction.keyspace,
+            shard,
+            id,
+            op_id: self.transaction.op_id,
+            anchor: self.anchor.shard,
+            parts: self.written_parts.map_or(all_parts, |written| written.then),
+            part: self.parts.get(&shard).cloned().unwrap_or_default(),
+            reject_on_mismatch: self.has_no_else_branch(),
+        };
+
+        match self.written_parts {
+            Some(written) if written.otherwise != written.then && prepare.part.writes_in(false) => {
+                InternalRequest::PrepareBranches(prepare, written.otherwise)
+            }
+            Some(_) | None => InternalRequest::Prepare(prepare),
+        }
     }
 
     pub(super) fn has_no_else_branch(&self) -> bool {

@@ -23,17 +23,17 @@
 
 use std::collections::BTreeMap;
 
-use az::SaturatingAs;
 use meridian_causal::OpId;
 use rand::Rng;
 
 use crate::api::inputs_outputs::CrashPoint;
-use crate::api::internal_requests::{InternalRequest, InternalResponse, PrepareRequest};
+use crate::api::internal_requests::{InternalRequest, InternalResponse};
 use crate::api::node_condition::needs_disk_space;
 use crate::api::request::Response;
-use crate::api::stored_reads::{ParticipantReads, retry_part};
+use crate::api::stored_reads::retry_part;
 use crate::api::transaction::{
     ActionResult, Transaction, TransactionId, TransactionPart, TransactionResult, TxnDecision,
+    WrittenParts,
 };
 use crate::catalog::feature_level::FeatureLevel;
 use crate::catalog::shard_of;
@@ -155,7 +155,11 @@ impl Core {
         }
         let id = TransactionId::new(routed.group, self.rng.random());
         self.coordinations.by_op_id.insert(op_key, id);
+        let shard = self.groups.group(routed.group).and_then(Group::shard);
+        let level = shard.map(|shard| shard.meta().feature_level);
         let coordination = CoordinatedAttempt {
+            written_parts: (level >= Some(FeatureLevel::WRITTEN_PARTS))
+                .then(|| WrittenParts::count(parts.values())),
             origins: vec![routed.origin],
             deadline_ns: routed.deadline_ns,
             anchor: routed.group,
@@ -179,16 +183,7 @@ impl Core {
             return;
         };
         let keyspace = attempt.transaction.keyspace;
-        let prepare = PrepareRequest {
-            keyspace,
-            shard,
-            id,
-            op_id: attempt.transaction.op_id,
-            anchor: attempt.anchor.shard,
-            parts: attempt.parts.len().saturating_as::<u16>(),
-            part: attempt.parts.get(&shard).cloned().unwrap_or_default(),
-            reject_on_mismatch: attempt.has_no_else_branch(),
-        };
+        let request = attempt.prepare_request(id, shard);
         let timeout_ms = self.node.request_timeout_ms(attempt.anchor, PREPARE_MS_MAX);
         let deadline_ns = self.node.now.after_ms(timeout_ms);
         let wait = InternalWait::Vote {
@@ -198,7 +193,6 @@ impl Core {
         };
         match self.node.serving_group(keyspace, shard) {
             Some(group) => {
-                let request = InternalRequest::Prepare(prepare);
                 self.send_internal(InternalCall::new(
                     CallTarget::Leader(group),
                     request,
@@ -296,17 +290,14 @@ impl Core {
             abort_on_mismatch: attempt.has_no_else_branch(),
             waiter,
         };
-        let reads = attempt.participant_reads();
+        let op = match attempt.written_parts {
+            Some(written) => {
+                Op::DecideWithReads(Box::new(op), Box::new(attempt.participant_reads()), written)
+            }
+            None => Op::Decide(Box::new(op)),
+        };
         self.with_proposer(anchor, |proposer, _, _| {
-            let level = proposer.shard().map(|shard| shard.meta().feature_level);
-            let has_reads = reads != ParticipantReads::default();
-            proposer.enqueue(
-                if has_reads && level >= Some(FeatureLevel::STORED_RESULTS) {
-                    Op::DecideWithReads(Box::new(op), Box::new(reads))
-                } else {
-                    Op::Decide(Box::new(op))
-                },
-            );
+            proposer.enqueue(op);
         });
         if self.node.config.injected_bugs.decide_before_durable.is_on() {
             let verdict = TxnDecision::Committed {

@@ -58,9 +58,9 @@ fn affected_keys(entry: &Entry, bugs: FastPathBugs) -> Option<BTreeSet<Bytes>> {
             keys.insert(write.key);
         } else if let Op::Transact(op) = op {
             keys.extend(op.part.keys().cloned());
-        } else if let Op::Decide(op) | Op::DecideWithReads(op, _) = op {
+        } else if let Op::Decide(op) | Op::DecideWithReads(op, ..) = op {
             keys.extend(op.part.keys().cloned());
-        } else if let Op::Prepare(op) = op {
+        } else if let Op::Prepare(op) | Op::PrepareBranches(op, _) = op {
             keys.extend(
                 op.part
                     .keys()

@@ -274,6 +274,16 @@ fn postcard_records(records: &mut Records) {
 
 fn small_records(records: &mut Records) {
     records.record(
+        "Intent.otherwise_parts",
+        &keys::IntentKey::encode(SHARD, generate(0)),
+        crate::store::txn_records::TransactionIntent {
+            otherwise_parts: Some(3),
+            ..generate(0)
+        },
+        |intent| keys::IntentKey::encode_record(HEADER, intent),
+        |key, bytes| keys::IntentKey::decode_record(key, bytes).map(|(_, intent)| intent),
+    );
+    records.record(
         "Conflict.empty",
         &keys::ConflictKey::encode(SHARD, KEY),
         Vec::new(),

@@ -15,6 +15,7 @@ use crate::api::lease::{AcquireLeaseOp, LeaseRef};
 use crate::api::request::Write;
 use crate::api::stored_reads::ParticipantReads;
 use crate::api::transaction::TransactionId;
+use crate::api::transaction::WrittenParts;
 use crate::api::write::{Effect, ProposalWaiter, WriteIntent};
 use crate::catalog::conflict_policy::ConflictPolicy;
 use crate::catalog::feature_level::FeatureLevel;
@@ -346,11 +347,14 @@ pub enum Op {
     /// `HANDOVER`.
     Adopt(Box<AdoptHandoverOp>),
     /// Like [`Op::Decide`], but also stores the reads of the other shards with the transaction's op
-    /// id. Requires feature level `STORED_RESULTS`.
-    DecideWithReads(Box<DecideOp>, Box<ParticipantReads>),
+    /// id, and tags its writes with the number of written shards. Requires feature level `STORED_RESULTS`.
+    DecideWithReads(Box<DecideOp>, Box<ParticipantReads>, WrittenParts),
     /// Like [`Op::TrimOutbox`], but first stores the times of the oldest writes that other zones
     /// are missing (`shard::replication::backlog`). Requires feature level `TRIMMED_WRITES`.
     TrimOutboxKeepingTimes(Box<TrimOutboxOp>),
+    /// Like [`Op::Prepare`], if the `otherwise` branch writes another number of shards, which is the
+    /// second field. Requires feature level `WRITTEN_PARTS`.
+    PrepareBranches(Box<PrepareOp>, u16),
 }
 
 /// A stage in fencing off the writes of a zone that is permanently lost.

@@ -42,9 +42,9 @@ impl Op {
                 .map(|(key, dots)| key.len() + (1 + dots.len()) * DOT_BYTES)
                 .sum(),
             Self::Transact(op) => op.part.encoded_bytes(),
-            Self::Prepare(op) => op.part.encoded_bytes(),
+            Self::Prepare(op) | Self::PrepareBranches(op, _) => op.part.encoded_bytes(),
             Self::Decide(op) => op.part.encoded_bytes() + op.others.len() * 3,
-            Self::DecideWithReads(op, reads) => {
+            Self::DecideWithReads(op, reads, _) => {
                 let reads = reads.then.encoded_bytes() + reads.otherwise.encoded_bytes();
                 op.part.encoded_bytes() + op.others.len() * 3 + reads
             }

@@ -12,6 +12,7 @@ use crate::store::record::{self, RecordHeader};
 use crate::store::txn_records::TransactionIntent;
 
 const FORMAT: u8 = 1;
+const FORMAT_WITH_OTHERWISE_PARTS: u8 = 2;
 
 /// Maps `[Intent][keyspace][shard][transaction u128 BE]` to a [`TransactionIntent`].
 pub struct IntentKey;
@@ -34,7 +35,13 @@ impl IntentKey {
 
     /// Encodes the record of a shard's prepared part of a transaction.
     pub fn encode_record(header: RecordHeader, intent: &TransactionIntent) -> Bytes {
-        record::encode(FORMAT, header, intent, intent.encoded_bytes())
+        let bytes = intent.encoded_bytes();
+        match intent.otherwise_parts {
+            Some(parts) => {
+                record::encode(FORMAT_WITH_OTHERWISE_PARTS, header, &(intent, parts), bytes)
+            }
+            None => record::encode(FORMAT, header, intent, bytes),
+        }
     }
 
     /// Decodes the record of a shard's prepared part of a transaction.
@@ -42,6 +49,14 @@ impl IntentKey {
         store_key: &[u8],
         record: &[u8],
     ) -> Result<(RecordHeader, TransactionIntent), Error> {
-        record::decode(record, FORMAT).map_err(corruption_at(store_key))
+        if record.first() != Some(&FORMAT_WITH_OTHERWISE_PARTS) {
+            return record::decode(record, FORMAT).map_err(corruption_at(store_key));
+        }
+
+        let (header, (mut intent, parts)): (_, (TransactionIntent, u16)) =
+            record::decode(record, FORMAT_WITH_OTHERWISE_PARTS)
+                .map_err(corruption_at(store_key))?;
+        intent.otherwise_parts = Some(parts);
+        Ok((header, intent))
     }
 }

@@ -11,7 +11,7 @@ use crate::api::internal_requests::InternalResponse;
 use crate::api::request::Response;
 use crate::api::stored_reads::ParticipantReads;
 use crate::api::transaction::{
-    PrepareVote, TransactionComparison, TransactionId, TransactionPart, TxnDecision,
+    PrepareVote, TransactionComparison, TransactionId, TransactionPart, TxnDecision, WrittenParts,
 };
 use crate::error::Error;
 use crate::limits::PREPARED_TRANSACTIONS_MAX;
@@ -24,8 +24,12 @@ use meridian_storage::Read;
 impl Applier<'_, '_, '_> {
     /// Prepares this shard's part of a transaction that another shard decides, and reports the
     /// vote.
-    pub(in crate::shard) fn apply_prepare(&mut self, op: &PrepareOp) -> Result<(), Error> {
-        let outcome = self.try_prepare(op)?;
+    pub(in crate::shard) fn apply_prepare(
+        &mut self,
+        op: &PrepareOp,
+        otherwise_parts: Option<u16>,
+    ) -> Result<(), Error> {
+        let outcome = self.try_prepare(op, otherwise_parts)?;
         self.applied.transactions.push((
             op.waiter,
             outcome.map(|vote| InternalResponse::Voted(vote).into()),
@@ -33,7 +37,11 @@ impl Applier<'_, '_, '_> {
         Ok(())
     }
 
-    fn try_prepare(&mut self, op: &PrepareOp) -> Result<Result<PrepareVote, Error>, Error> {
+    fn try_prepare(
+        &mut self,
+        op: &PrepareOp,
+        otherwise_parts: Option<u16>,
+    ) -> Result<Result<PrepareVote, Error>, Error> {
         let store_key = IntentKey::encode(self.prefix, op.id);
         if let Some(record) = self.get(&store_key)? {
             let (_, intent) = IntentKey::decode_record(&store_key, &record)?;
@@ -61,6 +69,7 @@ impl Applier<'_, '_, '_> {
             tag: op.op_id.id,
             anchor: op.anchor,
             participants: op.parts,
+            otherwise_parts,
             comparisons_hold: holds,
             reads: keys_to_read_lock(&op.part),
             ranges: compared_ranges(&op.part),
@@ -114,8 +123,9 @@ impl Applier<'_, '_, '_> {
         &mut self,
         op: &DecideOp,
         others: &ParticipantReads,
+        written_parts: Option<WrittenParts>,
     ) -> Result<(), Error> {
-        let outcome = self.try_decision(op, others)?;
+        let outcome = self.try_decision(op, others, written_parts)?;
         self.applied.transactions.push((op.waiter, outcome));
         Ok(())
     }
@@ -124,6 +134,7 @@ impl Applier<'_, '_, '_> {
         &mut self,
         op: &DecideOp,
         others: &ParticipantReads,
+        written_parts: Option<WrittenParts>,
     ) -> Result<Result<Response, Error>, Error> {
         if let Some(previous) = self.txn_retry_outcome(op.op_id, &op.part)? {
             return Ok(previous);
@@ -141,7 +152,7 @@ impl Applier<'_, '_, '_> {
         let parts = op.others.len().saturating_add(1).saturating_as::<u16>();
         let tag = TransactionTag {
             id: op.op_id.id,
-            parts,
+            parts: written_parts.map_or(parts, |written| written.of_branch(holds)),
         };
         let written = self.apply_plan(plan, tag)?;
         let (dot, context) = written
@@ -208,7 +219,7 @@ impl Applier<'_, '_, '_> {
         let mut keys: Vec<Bytes> = plan.iter().map(|(write, _)| write.key.clone()).collect();
         let tag = TransactionTag {
             id: intent.tag,
-            parts: intent.participants,
+            parts: intent.written_parts(succeeded),
         };
         let written = self.apply_plan(plan, tag)?;
         let (dot, context) = written
