@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use meridian_proto::admin::v1 as wire;
+use meridian_proto::routing::HASH_TAGS_SUFFIX;
 use tokio::time::{sleep, timeout};
 
 use crate::admin::{Admin, NodeAdmin};
@@ -34,9 +35,21 @@ impl Admin {
                 "invalid response from the node: it does not describe the new keyspace",
             )
         })?;
-        self.await_propagation(name, |id| id == Some(created.id))
+        self.await_propagation(&created.name, |id| id == Some(created.id))
             .await;
         Ok(created)
+    }
+
+    /// Like [`create_keyspace`](Self::create_keyspace), for a keyspace in which keys with the same hash tag, such as
+    /// `order/{7}` and `payment/{7}`, share a shard.
+    pub async fn create_keyspace_with_hash_tags(
+        &self,
+        name: &str,
+        policy: wire::Policy,
+        shards: u32,
+    ) -> Result<wire::Keyspace, Error> {
+        self.create_keyspace(&format!("{name}{HASH_TAGS_SUFFIX}"), policy, shards)
+            .await
     }
 
     /// Lists the keyspaces that a node of the client's zone knows.

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use meridian_proto::admin::v1::TopologyResponse;
-use meridian_proto::routing::shard_of;
+use meridian_proto::routing::{hash_tag, shard_of};
 
 use crate::error::{Error, ErrorKind};
 use crate::link::Link;
@@ -31,6 +31,7 @@ pub(crate) struct RouteNode {
 
 struct KeyspaceRoutes {
     shards: u32,
+    has_hash_tags: bool,
     /// Whether each shard is one Raft group across zones. If so, no node of a partitioned zone can
     /// reach a quorum.
     spans_zones: bool,
@@ -100,6 +101,7 @@ impl RoutingTable {
             let leaders = (0..keyspace.shards.max(1)).map(|_| AtomicUsize::new(UNKNOWN_LEADER));
             let routes = KeyspaceRoutes {
                 shards: keyspace.shards.max(1),
+                has_hash_tags: keyspace.hash_tags,
                 spans_zones: keyspace.mode == "sync",
                 leaders: leaders.collect(),
             };
@@ -126,7 +128,12 @@ impl RoutingTable {
     /// Returns the shard of `key`, or `None` if the keyspace is unknown.
     pub(crate) fn shard(&self, keyspace: &str, key: &[u8]) -> Option<u32> {
         let routes = self.keyspaces.get(keyspace)?;
-        Some(shard_of(key, routes.shards))
+        let hashed = if routes.has_hash_tags {
+            hash_tag(key)
+        } else {
+            key
+        };
+        Some(shard_of(hashed, routes.shards))
     }
 
     /// Returns whether each of the keyspace's shards is one Raft group across zones, as in a `sync`

@@ -11,6 +11,12 @@
 /// serve there, because the mode may have changed since the client last read it.
 pub const SYNC_ONLY_SUFFIX: &str = "@sync";
 
+/// A suffix for the keyspace name in `KeyspaceCreate` and `RestoreBegin`, which gives the new keyspace hash
+/// tags. Earlier releases reject every such name, whereas they would ignore a new field.
+///
+/// `Changed` requires it for a keyspace with hash tags, as proof that the backup will record them.
+pub const HASH_TAGS_SUFFIX: &str = "@hash-tags";
+
 const OFFSET_BASIS: u64 = 0xcbf2_9ce4_8422_2325;
 const PRIME: u64 = 0x0000_0100_0000_01b3;
 
@@ -34,6 +40,17 @@ pub fn shard_of(key: &[u8], shards: u32) -> u32 {
     u32::try_from(shard).unwrap_or(0)
 }
 
+/// Returns the part of `key` to pass to [`shard_of`] in a keyspace with hash tags: the bytes between its first
+/// `{` and the next `}`, or the whole key if there are none.
+#[must_use]
+pub fn hash_tag(key: &[u8]) -> &[u8] {
+    let tag = || {
+        let rest = key.get(key.iter().position(|byte| *byte == b'{')? + 1..)?;
+        rest.get(..rest.iter().position(|byte| *byte == b'}')?)
+    };
+    tag().filter(|tag| !tag.is_empty()).unwrap_or(key)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -53,6 +70,19 @@ mod tests {
             used[usize::try_from(shard).unwrap()] = true;
         }
         assert_eq!(used, [true; 8]);
+    }
+
+    #[test]
+    fn hash_tag_is_the_content_of_the_first_braces_or_else_the_key() {
+        for (key, tag) in [
+            ("order/{7}", "7"),
+            ("a{b}{c}", "b"),
+            ("a{{b}}", "{b"),
+            ("a{}{b}", "a{}{b}"),
+            ("a}{b", "a}{b"),
+        ] {
+            assert_eq!(hash_tag(key.as_bytes()), tag.as_bytes());
+        }
     }
 
     #[test]

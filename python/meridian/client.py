@@ -407,12 +407,13 @@ class Client(Keyspace):
         home: Optional[str] = None,
         conflicts: Optional[ConflictPolicy] = None,
         pops: Optional[str] = None,
+        hash_tags: bool = False,
     ) -> Keyspace:
         """Creates a keyspace and returns it. Raises `AlreadyExists` if the name is taken.
 
         The arguments are the options of `kv keyspace create`.
         """
-        settings = keyspace_settings(mode, shards, zones, home, conflicts, pops)
+        settings = keyspace_settings(mode, shards, zones, home, conflicts, pops, hash_tags)
         _native.create_keyspace(self._native, arguments.name(name), settings).wait()
         return self[name]
 

@@ -29,6 +29,7 @@ class KeyspaceSettings(NamedTuple):
     home: str
     conflicts: str
     pops: str
+    hash_tags: bool
 
 
 def keyspace_settings(
@@ -38,6 +39,7 @@ def keyspace_settings(
     home: Optional[str],
     conflicts: Optional[ConflictPolicy],
     pops: Optional[str],
+    hash_tags: bool,
 ) -> KeyspaceSettings:
     """Checks the arguments of `create_keyspace`."""
     if isinstance(zones, str):
@@ -49,4 +51,5 @@ def keyspace_settings(
         home="" if home is None else arguments.name(home, "the name of a zone"),
         conflicts="" if conflicts is None else arguments.choice(conflicts, "conflicts", "siblings", "newest"),
         pops=pops or "",
+        hash_tags=hash_tags,
     )

@@ -16,6 +16,7 @@ pub(crate) struct KeyspaceSettings {
     home: String,
     conflicts: String,
     pops: String,
+    hash_tags: bool,
 }
 
 /// Creates a keyspace.
@@ -33,6 +34,7 @@ pub(crate) fn create_keyspace(
         home,
         conflicts,
         pops,
+        hash_tags,
     } = settings;
     let policy = wire::Policy {
         mode,
@@ -43,7 +45,13 @@ pub(crate) fn create_keyspace(
         ..wire::Policy::default()
     };
     Ok(Pending::without_result(async move {
-        admin.create_keyspace(&name, policy, shards).await?;
+        if hash_tags {
+            admin
+                .create_keyspace_with_hash_tags(&name, policy, shards)
+                .await?;
+        } else {
+            admin.create_keyspace(&name, policy, shards).await?;
+        }
         Ok(())
     }))
 }

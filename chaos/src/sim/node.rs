@@ -21,6 +21,7 @@ use meridian_core::api::link_delays::LinkDelays;
 use meridian_core::api::node_condition::NodeCondition;
 use meridian_core::api::replica_health::ReplicaHealth;
 use meridian_core::api::request::ReadResult;
+use meridian_core::catalog::Sharding;
 use meridian_core::catalog::feature_level::{FeatureLevel, VersionAnnouncement};
 use meridian_core::catalog::users::Users;
 use meridian_core::catalog::{Catalog, NodeRecord};
@@ -326,11 +327,11 @@ impl SimNode {
         &self,
         core: usize,
         released: &ReleasedRead,
-        shards: u16,
+        sharding: Sharding,
     ) -> Result<ReadResult, Error> {
         match self.slots.get(core) {
-            Some(slot) => slot.core.serve_released_read(released, shards),
-            None => released.serve(self.disk.engine().as_ref(), shards),
+            Some(slot) => slot.core.serve_released_read(released, sharding),
+            None => released.serve(self.disk.engine().as_ref(), sharding),
         }
     }
 

@@ -216,6 +216,7 @@ mod tests {
             zone: String::new(),
             cut_end_ms: None,
             stale: false,
+            hash_tags: false,
             zones_not_heard: Vec::new(),
             shards: vec![ShardManifest {
                 layers,

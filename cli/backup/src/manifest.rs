@@ -21,6 +21,10 @@ pub const FORMAT_WITH_MAPS: u32 = 2;
 /// The format version of a manifest whose backup has a map in several entries, or another collection.
 const FORMAT_WITH_LARGE_MAPS: u32 = 3;
 
+/// The format version of a manifest that has a keyspace with hash tags. Earlier releases would restore its
+/// keys into the wrong shards.
+const FORMAT_WITH_HASH_TAGS: u32 = 4;
+
 /// The format version of a destination whose manifests and data files are encrypted.
 pub const FORMAT_ENCRYPTED_DESTINATION: u32 = 2;
 
@@ -75,6 +79,9 @@ pub struct KeyspaceManifest {
     pub name: String,
     /// The keyspace's replication settings.
     pub settings: Settings,
+    /// Whether the keyspace assigns keys to shards by their hash tags.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub hash_tags: bool,
     /// The time of the point-in-time snapshot (cut) that was backed up, in Unix milliseconds.
     /// It is read before the snapshot is taken.
     pub cut_time_ms: u64,
@@ -214,6 +221,8 @@ impl Manifest {
             (0, 1..) => FORMAT_WITH_MAPS,
             (0, 0) => FORMAT,
         });
+        let has_hash_tags = keyspaces.iter().any(|keyspace| keyspace.hash_tags);
+        let formats = formats.chain(has_hash_tags.then_some(FORMAT_WITH_HASH_TAGS));
         Self {
             format: formats.max().unwrap_or(FORMAT),
             id,
@@ -268,7 +277,7 @@ impl Manifest {
         }
         let malformed = |error: serde_json::Error| ReadError::Malformed(error.to_string());
         let header: FormatHeader = serde_json::from_slice(bytes).map_err(malformed)?;
-        if ![FORMAT, FORMAT_WITH_MAPS, FORMAT_WITH_LARGE_MAPS].contains(&header.format) {
+        if !(FORMAT..=FORMAT_WITH_HASH_TAGS).contains(&header.format) {
             return Err(ReadError::UnsupportedFormat(header.format));
         }
         serde_json::from_slice(bytes).map_err(malformed)
@@ -325,6 +334,7 @@ mod tests {
             zone: "a".to_owned(),
             cut_end_ms: None,
             stale: false,
+            hash_tags: false,
             zones_not_heard: vec!["b".to_owned()],
             shards: vec![shard],
         };
@@ -357,10 +367,10 @@ mod tests {
 
     #[test]
     fn unknown_format_version_is_rejected_regardless_of_other_fields() {
-        let later = br#"{"format":4,"shape":"unheard of"}"#;
+        let later = br#"{"format":5,"shape":"unheard of"}"#;
         assert_eq!(
             Manifest::from_bytes(later),
-            Err(ReadError::UnsupportedFormat(4))
+            Err(ReadError::UnsupportedFormat(5))
         );
         let truncated = br#"{"format":1,"id":"2026"#;
         let read = Manifest::from_bytes(truncated);

@@ -149,6 +149,7 @@ mod tests {
             cut_time_ms: at * 1_000,
             cut_end_ms: None,
             stale: false,
+            hash_tags: false,
             zone: String::new(),
             zones_not_heard: Vec::new(),
             shards: shards.collect(),

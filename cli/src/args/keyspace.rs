@@ -20,6 +20,10 @@ pub(crate) enum KeyspaceCommand {
         /// least 5]
         #[arg(long, default_value_t = 0, hide_default_value = true)]
         shards: u32,
+        /// Store keys with the same hash tag, such as order/{7} and payment/{7}, in one shard. Their transactions are faster, and
+        /// reach other zones as a whole. Cannot be changed later
+        #[arg(long)]
+        hash_tags: bool,
     },
     /// Change the replication mode or settings of a keyspace while it stays online, and wait for the change to finish
     Alter(AlterArgs),

@@ -102,7 +102,7 @@ async fn stored_digest(client: &Client, keyspace: &wire::Keyspace) -> Result<Con
     let view = client.view().await?;
     let reader = ViewReader {
         nodes: &nodes,
-        keyspace: &keyspace.name,
+        keyspace,
         view: Some(view.token()),
     };
     let digests = async {

@@ -10,6 +10,7 @@ use meridian_client::Error;
 use meridian_client::proto::admin::v1 as wire;
 
 use super::zone_nodes::{self, ZoneNodes};
+use crate::commands::keyspaces::request_name;
 
 /// Interval between the requests that keep a view (read snapshot) open. Nodes close a view that has
 /// not been used for 30 s.
@@ -18,7 +19,7 @@ const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
 #[derive(Clone, Copy)]
 pub(super) struct ViewReader<'a> {
     pub(super) nodes: &'a ZoneNodes,
-    pub(super) keyspace: &'a str,
+    pub(super) keyspace: &'a wire::Keyspace,
     /// The view's token, or `None` to read any replica or mirror, whose data may be stale.
     pub(super) view: Option<&'a Bytes>,
 }
@@ -34,7 +35,7 @@ impl ViewReader<'_> {
         from: Bytes,
     ) -> Result<wire::ChangedResponse, Error> {
         let request = wire::ChangedRequest {
-            keyspace: self.keyspace.to_owned(),
+            keyspace: request_name(&self.keyspace.name, self.keyspace.hash_tags),
             view: self.view.cloned().unwrap_or_default(),
             stale: self.view.is_none(),
             large_maps: true,

@@ -31,6 +31,9 @@ pub(crate) fn keyspace(keyspace: &admin::Keyspace) -> Value {
         }
         let read_level = human_format::read_level(policy);
         object.insert("read_level".to_owned(), read_level.into());
+        if keyspace.hash_tags {
+            object.insert("hash_tags".to_owned(), true.into());
+        }
         if !policy.read_leases.is_empty() {
             object.insert("read_leases".to_owned(), policy.read_leases.clone().into());
         }

@@ -332,6 +332,8 @@ pub struct InjectedBugs {
     pub parent_merges_from_child: BugSwitch,
     /// A split assigns each field of a map by its stored name instead of by the map's key.
     pub split_fields_by_name: BugSwitch,
+    /// A split assigns each key by its whole name instead of by its hash tag.
+    pub split_ignores_tag: BugSwitch,
     /// A child waits for the final writes of the old shard with its own number instead of its parent's.
     pub ready_on_wrong_parent: BugSwitch,
     /// The bugs in follower commit, quorum reads and read leases.

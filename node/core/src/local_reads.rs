@@ -100,11 +100,11 @@ impl Core {
         let horizon_ms = now_ms.map_or(END_OF_TIME_MS, |now_ms| now_ms + EXPIRY_MARGIN_MS);
         let engine = &*self.node.engine;
         if query.single_key().is_some() {
-            let (store, shards) = (
+            let (store, sharding) = (
                 CachedReader::new(engine, &self.record_cache),
-                self.node.shard_count(id.keyspace),
+                self.node.sharding(id.keyspace),
             );
-            let result_at = |time_ms| serve_at(&store, id.keyspace, shards, query, time_ms);
+            let result_at = |time_ms| serve_at(&store, id.keyspace, sharding, query, time_ms);
             return Ok(result_at(None)? != result_at(Some(horizon_ms))?);
         }
         if matches!(query, Query::Scan { .. })
@@ -133,7 +133,7 @@ impl Core {
         }
         // The driver could serve the read from a later state, which the leader may not have announced.
         let (origin, released) = self.prepare_read(ready);
-        match self.serve_released_read(&released, self.node.shard_count(id.keyspace)) {
+        match self.serve_released_read(&released, self.node.sharding(id.keyspace)) {
             Ok(result) => {
                 if let RequestOrigin::Driver(request) = origin {
                     self.tracker

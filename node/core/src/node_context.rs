@@ -15,7 +15,7 @@ use crate::api::request::{Read, Request};
 use crate::api::write::ProposalWaiter;
 use crate::catalog::feature_level::FeatureLevel;
 use crate::catalog::users::Users;
-use crate::catalog::{Catalog, GroupRecord, Mode, shard_of};
+use crate::catalog::{Catalog, GroupRecord, Mode, Sharding};
 use crate::config::CoreConfig;
 use crate::error::Error;
 use crate::ids::{GroupId, KeyspaceId, NodeId, RequestId, ShardId};
@@ -194,12 +194,12 @@ impl NodeContext {
             .keyspaces
             .get(&keyspace)
             .ok_or(Error::KeyspaceNotFound)?;
-        self.group_for_shard(keyspace, record.shard_of(key))
+        self.group_for_shard(keyspace, self.catalog.sharding(record).shard_of(key))
     }
 
     pub(crate) fn group_for_read(&self, read: &Read) -> Result<GroupId, Error> {
-        let shards = self.shard_count(read.keyspace);
-        let shard = read.query.shard(|key| shard_of(key, shards));
+        let sharding = self.sharding(read.keyspace);
+        let shard = read.query.shard(|key| sharding.shard_of(key));
         self.group_for_shard(read.keyspace, shard)
     }
 
@@ -246,6 +246,13 @@ impl NodeContext {
     pub(crate) fn shard_count(&self, keyspace: KeyspaceId) -> u16 {
         let record = self.catalog.keyspaces.get(&keyspace);
         record.map_or(1, |keyspace| keyspace.shards)
+    }
+
+    /// Returns how a keyspace assigns keys to shards. An unknown keyspace counts as having one shard.
+    pub(crate) fn sharding(&self, keyspace: KeyspaceId) -> Sharding {
+        self.catalog
+            .sharding_of(keyspace)
+            .unwrap_or(Sharding::by_key(1))
     }
 
     pub(crate) const fn proposal_waiter(&self, ticket: RequestId) -> ProposalWaiter {

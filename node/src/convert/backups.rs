@@ -150,12 +150,27 @@ pub(crate) fn restored_from_wire(
         ));
     }
     let versions = request.versions.into_iter();
+    let effects: Vec<Effect> = versions.map(effect_from_wire).collect::<Result<_, _>>()?;
+
+    let sharding = catalog.sharding_of(keyspace);
+    let is_misplaced =
+        |key: &&[u8]| sharding.is_some_and(|sharding| sharding.shard_of(key) != shard);
+    let mut keys = effects
+        .iter()
+        .map(|effect| meridian_causal::parent_key(&effect.key));
+    if let Some(key) = keys.find(is_misplaced) {
+        return Err(invalid(format!(
+            "key {} does not belong to shard {}; restore with the shard count and the hash tags of the backup",
+            key.escape_ascii(),
+            shard.0
+        )));
+    }
     Ok(RestoreBatch {
         keyspace,
         shard,
         incarnation: Incarnation::new(zone, request.nonce),
         first: request.first,
-        effects: versions.map(effect_from_wire).collect::<Result<_, _>>()?,
+        effects,
         op_floor_ms: request.op_floor_ms,
     })
 }

@@ -23,7 +23,7 @@ impl RequestScope<'_> {
         let authorized = self.authorize_lease(Permission::Write, &request.name)?;
         check_ttl(request.ttl_ms)?;
         let op_id = self.resolve_op_id(request.op_id, new_id)?;
-        let shard = self.keyspace.shard_of(&request.name);
+        let shard = self.shard_of(&request.name);
         let acquire = LeaseAcquire {
             keyspace: self.keyspace.id,
             name: request.name,
@@ -51,7 +51,7 @@ impl RequestScope<'_> {
         request: kv::LeaseGetRequest,
     ) -> Result<(ShardId, Request), ApiError> {
         check_name(&request.name)?;
-        let shard = self.keyspace.shard_of(&request.name);
+        let shard = self.shard_of(&request.name);
         let names = vec![request.name];
         let read = Read {
             keyspace: self.keyspace.id,

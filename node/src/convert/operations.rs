@@ -26,7 +26,7 @@ impl RequestScope<'_> {
     pub(crate) fn prepare_get(&self, get: kv::Get) -> Result<PreparedRequest, ApiError> {
         check_key(&get.key)?;
         let authorized = self.authorize_key(Permission::Read, &get.key)?;
-        let shard = self.keyspace.shard_of(&get.key);
+        let shard = self.shard_of(&get.key);
         let level = self.level_for_get(&get, shard)?;
         let session = self.session_for_read(&get.session, get.level.as_ref(), level, shard)?;
         let key = get.key.clone();
@@ -292,7 +292,7 @@ impl RequestScope<'_> {
             expires_at_ms: args.expires_at_ms,
         };
         Ok(PreparedRequest {
-            shard: self.keyspace.shard_of(&args.key),
+            shard: self.shard_of(&args.key),
             request: ShardRequest::Write(write, zones.map_or(WriteKind::Plain, WriteKind::Zones))
                 .into(),
             key: args.key,

@@ -10,7 +10,7 @@ use meridian_core::catalog::users::Permission;
 use meridian_core::catalog::{Catalog, Keyspace, Mode};
 use meridian_core::ids::ShardId;
 use meridian_core::limits::CONTEXT_SIZE_BYTES_MAX;
-use meridian_proto::routing::SYNC_ONLY_SUFFIX;
+use meridian_proto::routing::{HASH_TAGS_SUFFIX, SYNC_ONLY_SUFFIX};
 
 use super::api_error::ApiError;
 use crate::access::{Authorized, Permissions, ProtectedResource};
@@ -79,7 +79,18 @@ pub(crate) fn find_keyspace<'a>(
     }
 }
 
+/// Removes [`HASH_TAGS_SUFFIX`] from the name of a keyspace, and returns whether it was there.
+pub(crate) fn take_hash_tags_suffix(name: &mut String) -> bool {
+    let length = name.strip_suffix(HASH_TAGS_SUFFIX).map(str::len);
+    name.truncate(length.unwrap_or(name.len()));
+    length.is_some()
+}
+
 impl<'a> RequestScope<'a> {
+    pub(crate) fn shard_of(&self, key: &[u8]) -> ShardId {
+        self.catalog.sharding(self.keyspace).shard_of(key)
+    }
+
     /// Sets the caller's permissions. Until they are set, every operation is denied, and `self` can
     /// only build responses.
     #[must_use]

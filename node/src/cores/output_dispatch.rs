@@ -9,6 +9,7 @@ use meridian_core::api::core_routing;
 use meridian_core::api::inputs_outputs::{OperatorNotice, ReleasedRead};
 use meridian_core::api::peer_message::PeerMessage;
 use meridian_core::api::request::{Query, ReadLevel, ReadResult, Response};
+use meridian_core::catalog::Sharding;
 use meridian_core::error::Error;
 use meridian_core::ids::NodeId;
 
@@ -122,12 +123,7 @@ impl CoreThread {
         let Some(ticket) = self.pending.remove(&released.id.0) else {
             return;
         };
-        let shards = self
-            .catalog
-            .keyspaces
-            .get(&released.keyspace)
-            .map_or(0, |keyspace| keyspace.shards);
-        if shards == 0 {
+        let Some(sharding) = self.catalog.sharding_of(released.keyspace) else {
             self.complete(
                 to_wake,
                 CompletedRequest {
@@ -137,9 +133,9 @@ impl CoreThread {
                 },
             );
             return;
-        }
+        };
         if is_small_query(&released.query) {
-            match self.core.serve_released_read(&released, shards) {
+            match self.core.serve_released_read(&released, sharding) {
                 Ok(read_result) => {
                     let (served_by, result) = (None, Ok(Response::Read(read_result)));
                     self.complete(
@@ -158,18 +154,23 @@ impl CoreThread {
                 }),
             }
         } else {
-            self.serve_read_blocking(ticket, released, shards);
+            self.serve_read_blocking(ticket, released, sharding);
         }
     }
 
     /// Runs a range read on the blocking thread pool. The core has already taken a snapshot of the
     /// state that the read must see.
-    fn serve_read_blocking(&self, ticket: ResponseTicket, released: ReleasedRead, shards: u16) {
+    fn serve_read_blocking(
+        &self,
+        ticket: ResponseTicket,
+        released: ReleasedRead,
+        sharding: Sharding,
+    ) {
         let (engine, shared) = (Arc::clone(&self.engine), Arc::clone(&self.shared));
         let (cores, index) = (Weak::clone(&self.cores), self.index);
         let serve = move || {
             let (ticket, result) = match (
-                released.serve_concurrently(&*engine, shards),
+                released.serve_concurrently(&*engine, sharding),
                 cores.upgrade(),
             ) {
                 (Err(error), Some(cores)) => {

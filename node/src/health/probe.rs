@@ -168,7 +168,8 @@ impl<'a> ShardProbe<'a> {
     fn get(&self, level: ReadLevel) -> Option<Request> {
         let mut keys =
             (0..KEY_ATTEMPTS).map(|number| Bytes::from(format!("health-probe/{number}")));
-        let key = keys.find(|key| self.keyspace.shard_of(key) == self.group.shard)?;
+        let key = keys
+            .find(|key| self.catalog.sharding(self.keyspace).shard_of(key) == self.group.shard)?;
         Some(self.read(level, Query::Get { key }))
     }
 

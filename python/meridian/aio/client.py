@@ -366,9 +366,10 @@ class Client(Keyspace):
         home: Optional[str] = None,
         conflicts: Optional[ConflictPolicy] = None,
         pops: Optional[str] = None,
+        hash_tags: bool = False,
     ) -> Keyspace:
         """Creates a keyspace and returns it. Raises `AlreadyExists` if the name is taken."""
-        settings = keyspace_settings(mode, shards, zones, home, conflicts, pops)
+        settings = keyspace_settings(mode, shards, zones, home, conflicts, pops, hash_tags)
         await answered(_native.create_keyspace(self._native, arguments.name(name), settings))
         return self[name]
 

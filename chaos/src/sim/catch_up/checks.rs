@@ -2,6 +2,7 @@
 
 use az::SaturatingAs;
 use meridian_core::api::request::{ReadLevel, ReadResult, Response};
+use meridian_core::catalog::shard_of;
 use meridian_core::catalog::{Keyspace, Mode};
 use meridian_core::shard::load_meta;
 use meridian_core::shard::records::versions;
@@ -98,7 +99,7 @@ impl CatchUpRun {
 
         for group in &keyspace.groups {
             let in_shard =
-                |key: &u64| keyspace.shard_of(key_name(*key).as_bytes()) == group.id.shard;
+                |key: &u64| shard_of(key_name(*key).as_bytes(), keyspace.shards) == group.id.shard;
             let fixed_keys: u64 = (0..self.plan.keys).filter(in_shard).map(|_| 1).sum();
             for node in group.voters.iter().map(|voter| node_index(voter.node())) {
                 let Some(meta) = self.read(node, |store| load_meta(store, group.id))? else {
@@ -153,7 +154,7 @@ impl CatchUpRun {
         write: Overwrite,
     ) -> Result<Option<usize>, Box<Violation>> {
         let key = key_name(write.key);
-        let shard = keyspace.shard_of(key.as_bytes());
+        let shard = shard_of(key.as_bytes(), keyspace.shards);
         let place = ShardPrefix {
             keyspace: keyspace.id,
             shard,

@@ -378,13 +378,15 @@ impl Machines {
             self.responses.insert(id, result);
         }
         for read in out.reads {
-            let shards = self
+            let sharding = self
                 .catalog(node)
-                .and_then(|catalog| Some(catalog.keyspaces.get(&read.keyspace)?.shards));
-            if let Some((machine, shards)) = self.nodes.get(node).zip(shards) {
+                .and_then(|catalog| catalog.sharding_of(read.keyspace));
+            if let Some((machine, sharding)) = self.nodes.get(node).zip(sharding) {
                 self.responses.insert(
                     read.id,
-                    machine.serve_read(core, &read, shards).map(Response::Read),
+                    machine
+                        .serve_read(core, &read, sharding)
+                        .map(Response::Read),
                 );
             }
         }

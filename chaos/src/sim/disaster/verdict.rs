@@ -18,6 +18,7 @@ use meridian_core::api::read_levels::{OnReplicaBehind, ShardSession};
 use meridian_core::api::request::{
     AlterAction, Query, Read, ReadLevel, ReadResult, Request, Response, ScanFilter,
 };
+use meridian_core::catalog::shard_of;
 use meridian_core::catalog::{Keyspace, Policy};
 use meridian_core::ids::ShardId;
 use meridian_core::quorum_recovery::{KeyspaceOutlook, KeyspaceState, RecoveryPlan};
@@ -101,7 +102,7 @@ impl Disaster<'_> {
                 write.keys.iter().partition(|key| keys.contains(*key));
             if let Some(key) = lost
                 .iter()
-                .find(|key| self.must_survive(write, key, outlook, keyspace.shard_of(key)))
+                .find(|key| self.must_survive(write, key, outlook, shard_of(key, keyspace.shards)))
             {
                 return self.fail("durability", format!("the key {key:?} is lost: {write:?}"));
             }

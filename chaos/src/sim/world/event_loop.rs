@@ -6,6 +6,7 @@ use meridian_core::api::core_routing;
 use meridian_core::api::inputs_outputs::ReleasedRead;
 use meridian_core::api::peer_message::PeerMessage;
 use meridian_core::api::request::{Request, Response};
+use meridian_core::catalog::Sharding;
 use meridian_core::ids::RequestId;
 
 use super::World;
@@ -355,11 +356,11 @@ impl World {
         };
         let known = machine
             .catalog()
-            .and_then(|catalog| Some(catalog.keyspaces.get(&read.keyspace)?.shards));
+            .and_then(|catalog| catalog.sharding_of(read.keyspace));
         match machine.serve_read(
             core,
             &read,
-            known.unwrap_or_else(|| self.shards_of(read.keyspace)),
+            known.unwrap_or_else(|| Sharding::by_key(self.shards_of(read.keyspace))),
         ) {
             Ok(result) => self.send_response(read.id.0, Ok(Response::Read(result))),
             Err(error) => {

@@ -6,6 +6,7 @@
 use bytes::Bytes;
 use meridian_core::api::key_count::{CountKind, KeyCount};
 use meridian_core::api::request::{Query, ReadResult, ScanFilter};
+use meridian_core::catalog::Sharding;
 use meridian_core::catalog::conflict_policy::ConflictPolicy;
 use meridian_core::ids::ShardId;
 use meridian_core::reads;
@@ -148,7 +149,7 @@ impl World {
         reads::serve(
             machine.disk.engine().as_ref(),
             self.observer.lineage().serving(),
-            self.shards(),
+            Sharding::by_key(self.shards()),
             query,
         )
         .map_err(|error| failed(error.to_string()))

@@ -65,7 +65,7 @@ impl CutCopier<'_> {
             }
             let reader = ViewReader {
                 nodes: &nodes,
-                keyspace: &self.keyspace.name,
+                keyspace: self.keyspace,
                 view: Some(view.token()),
             };
             let copier = ShardCopier {
@@ -114,7 +114,7 @@ impl CutCopier<'_> {
         let time_ms = self.client.time_ms().await?;
         let reader = ViewReader {
             nodes: &nodes,
-            keyspace: &self.keyspace.name,
+            keyspace: self.keyspace,
             view: None,
         };
         let copier = ShardCopier {

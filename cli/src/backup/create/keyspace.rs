@@ -82,6 +82,7 @@ impl BackupContext<'_> {
         let manifest = KeyspaceManifest {
             name: name.clone(),
             settings: KeyspaceSettings::from(policy),
+            hash_tags: keyspace.hash_tags,
             cut_time_ms: cut.time_ms,
             cut_end_ms: Some(cut.end_ms),
             stale,

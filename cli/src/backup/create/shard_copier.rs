@@ -146,7 +146,7 @@ impl ShardCopier<'_> {
     fn layer_writer(&self, shard: u32, offset: u32) -> LayerWriter<'_> {
         // Layer 0 is that of `layer_merging`.
         let number = 1 + 2 * self.attempt + offset;
-        let path = paths::layer(self.id, self.reader.keyspace, shard, number);
+        let path = paths::layer(self.id, &self.reader.keyspace.name, shard, number);
         LayerWriter::new(self.dest, self.bar, path)
     }
 }

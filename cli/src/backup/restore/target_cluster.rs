@@ -15,6 +15,7 @@ use super::replication_policy;
 use crate::app::App;
 use crate::backup::cluster::ClusterOverview;
 use crate::backup::zone_nodes::{self, ZoneNodes, last_reason};
+use crate::commands::keyspaces::request_name;
 use crate::exit::Failure;
 
 /// How long to wait for all nodes to learn of a new keyspace. Nodes that take longer are
@@ -81,7 +82,7 @@ impl TargetCluster {
         plan: &RestorePlan<'_>,
     ) -> Result<wire::RestoreBeginResponse, Failure> {
         let request = wire::RestoreBeginRequest {
-            name: plan.name.clone(),
+            name: request_name(&plan.name, plan.from.hash_tags),
             // Use the same number of shards, so that each shard of the backup maps to one shard of
             // the keyspace.
             shards: plan.from.shards.len().saturating_as::<u32>(),

@@ -15,6 +15,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use meridian_client::proto::admin::v1 as wire;
+use meridian_client::proto::routing::HASH_TAGS_SUFFIX;
 use meridian_client::{Admin, ErrorKind};
 
 use super::confirm;
@@ -34,9 +35,10 @@ pub(crate) async fn run(app: &mut App<'_>, command: KeyspaceCommand) -> CommandR
             name,
             policy,
             shards,
+            hash_tags,
         } => {
             let request = wire::KeyspaceCreateRequest {
-                name,
+                name: request_name(&name, hash_tags),
                 mode: String::new(),
                 shards,
                 policy: Some(policy.to_wire()),
@@ -88,6 +90,12 @@ pub(crate) async fn run(app: &mut App<'_>, command: KeyspaceCommand) -> CommandR
     };
     show(app, &keyspaces)?;
     Ok(CommandStatus::Success)
+}
+
+/// Returns the name under which a request creates, backs up or restores a keyspace.
+pub(crate) fn request_name(name: &str, has_hash_tags: bool) -> String {
+    let suffix = if has_hash_tags { HASH_TAGS_SUFFIX } else { "" };
+    format!("{name}{suffix}")
 }
 
 /// Runs `kv keyspace unlock`, which lets a keyspace grant locks again immediately. A zone that
@@ -245,6 +253,7 @@ fn format_options(keyspace: &wire::Keyspace) -> String {
     let mut parts: Vec<_> = parts
         .map(|(flag, value)| format!("--{flag} {value}"))
         .collect();
+    parts.extend(keyspace.hash_tags.then(|| "--hash-tags".to_owned()));
     if let Some(altering) = &keyspace.altering {
         let change = if altering.shards > keyspace.shards {
             format!("splitting into {} shards", altering.shards)

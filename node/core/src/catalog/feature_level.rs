@@ -182,6 +182,9 @@ impl FeatureLevel {
     /// The tag of a transaction counts only the shards that it writes. Same level as `CATALOG_SECTIONS`.
     pub const WRITTEN_PARTS: Self = Self::CATALOG_SECTIONS;
 
+    /// A keyspace can assign its keys to shards by their hash tags. Same level as `CATALOG_SECTIONS`.
+    pub const HASH_TAGS: Self = Self::CATALOG_SECTIONS;
+
     /// The newest level that this release supports.
     pub const NEWEST: Self = Self::CATALOG_SECTIONS;
 

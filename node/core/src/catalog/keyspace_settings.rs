@@ -68,6 +68,8 @@ pub struct LineageRecord {
     pub settings: KeyspaceSettings,
     /// The shard count at creation, if a split has been started.
     pub original_shards: Option<u16>,
+    /// Whether keys are assigned to shards by their hash tags.
+    pub has_hash_tags: bool,
 }
 
 /// The record of each lineage.

@@ -22,6 +22,7 @@ pub mod rebuilds;
 pub(crate) mod replication_peers;
 pub mod replication_policy;
 pub mod shard_split;
+mod sharding;
 pub mod users;
 pub mod wan_settings;
 pub mod zone_copies;
@@ -48,6 +49,7 @@ pub use keyspace_alter::{
     GroupReport, KeyspaceReplacement, LeaseGraceReport, MirrorMoveStep, MirrorPromotion,
     PromotionDivergence, PromotionPoint, WriteRecoveryStatus,
 };
+pub use sharding::{Sharding, key_hash, shard_of};
 
 pub use crate::catalog::replication_policy::{
     AckRequirement, DefaultReadLevel, Mode, OnLagExceeded, OnZoneLoss, Policy, PolicyChange,
@@ -306,30 +308,4 @@ impl Keyspace {
     pub fn promotion(&self) -> Option<&MirrorPromotion> {
         self.alter.as_ref()?.promotion.as_ref()
     }
-
-    /// Returns the shard of a key: the key's 64-bit FNV-1a hash, modulo the number of shards.
-    /// Clients compute the same function.
-    ///
-    /// Source: Fowler, Noll, Vo, "FNV hash", parameters for 64 bits.
-    pub fn shard_of(&self, key: &[u8]) -> ShardId {
-        shard_of(key, self.shards)
-    }
-}
-
-/// Returns the shard of a key in a keyspace with `shards` shards. See [`Keyspace::shard_of`].
-pub fn shard_of(key: &[u8], shards: u16) -> ShardId {
-    shard_of_hash(key_hash(key), shards)
-}
-
-/// Returns the shard of the key whose [`key_hash`] is `hash`.
-pub(crate) fn shard_of_hash(hash: u64, shards: u16) -> ShardId {
-    let shard = hash.checked_rem(u64::from(shards)).unwrap_or(0);
-    ShardId(u16::try_from(shard).unwrap_or(0))
-}
-
-/// Returns the 64-bit FNV-1a hash that distributes keys over shards.
-pub fn key_hash(key: &[u8]) -> u64 {
-    key.iter().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
-        (hash ^ u64::from(*byte)).wrapping_mul(0x0000_0100_0000_01b3)
-    })
 }

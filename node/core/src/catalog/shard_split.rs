@@ -5,7 +5,7 @@
 
 use meridian_causal::parent_key;
 
-use super::{Catalog, GroupRecord, Keyspace, shard_of};
+use super::{Catalog, GroupRecord, Keyspace, Sharding};
 use crate::ids::{KeyspaceId, ShardId};
 
 /// Selects the keys that a shard sends to one replication peer.
@@ -17,8 +17,8 @@ pub enum KeyFilter {
     Child {
         /// The child's shard.
         shard: ShardId,
-        /// The shard count after the split.
-        shards: u16,
+        /// The sharding after the split.
+        sharding: Sharding,
         /// The injected bug `split-fields-by-name`.
         ignores_subkeys: bool,
     },
@@ -31,7 +31,7 @@ impl KeyFilter {
             Self::All => true,
             Self::Child {
                 shard,
-                shards,
+                sharding,
                 ignores_subkeys,
             } => {
                 let key = if ignores_subkeys {
@@ -39,7 +39,7 @@ impl KeyFilter {
                 } else {
                     parent_key(name)
                 };
-                shard_of(key, shards) == shard
+                sharding.shard_of(key) == shard
             }
         }
     }
@@ -88,7 +88,7 @@ mod tests {
     use meridian_causal::{Incarnation, ZoneId};
 
     use super::*;
-    use crate::catalog::Policy;
+    use crate::catalog::{Policy, shard_of};
     use crate::ids::GroupId;
 
     fn keyspace(shards: u16) -> Keyspace {

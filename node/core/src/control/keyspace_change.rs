@@ -89,11 +89,26 @@ fn apply_action(
     action: KeyspaceAction,
     nonce: u64,
 ) -> Result<Response, Error> {
-    match action {
-        KeyspaceAction::Create(create) => keyspace_create::create_keyspace(catalog, create, nonce),
+    let has_hash_tags = matches!(
+        action,
+        KeyspaceAction::CreateWithHashTags(_) | KeyspaceAction::RestoreWithHashTags(_)
+    );
+    let response = match action {
+        KeyspaceAction::Create(create) | KeyspaceAction::CreateWithHashTags(create) => {
+            keyspace_create::create_keyspace(catalog, create, nonce)
+        }
         KeyspaceAction::Alter(alter) => keyspace_alter::alter_keyspace(catalog, alter, nonce),
-        KeyspaceAction::Restore(create) => keyspace_restore::begin(catalog, create, nonce),
+        KeyspaceAction::Restore(create) | KeyspaceAction::RestoreWithHashTags(create) => {
+            keyspace_restore::begin(catalog, create, nonce)
+        }
+    }?;
+
+    if has_hash_tags && let Response::KeyspaceCreated(lineage) = response {
+        catalog
+            .lineages
+            .update(lineage, |record| record.has_hash_tags = true);
     }
+    Ok(response)
 }
 
 /// Returns the policy of the keyspace that `response` names or, during an alter, the policy that it

@@ -12,11 +12,13 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::Catalog;
+use crate::ids::KeyspaceId;
 use crate::store::record::{self, RecordError};
 
 // The numbers are stored, so they are never changed or reused.
 const GRANTS_REQUIRED: u16 = 1;
 const ZONE_COPIES: u16 = 2;
+const HASH_TAGS: u16 = 3;
 
 /// The encoded sections of a catalog, by number.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -28,6 +30,10 @@ impl CatalogSections {
         let mut sections = Self::default();
         sections.insert(GRANTS_REQUIRED, &catalog.grants_required);
         sections.insert(ZONE_COPIES, &catalog.copies);
+        let tagged = catalog
+            .lineages
+            .column(|record| record.has_hash_tags.then_some(()));
+        sections.insert(HASH_TAGS, &tagged.into_keys().collect::<Vec<_>>());
         sections
     }
 
@@ -37,6 +43,13 @@ impl CatalogSections {
             match *number {
                 GRANTS_REQUIRED => catalog.grants_required = record::decode_body(bytes)?,
                 ZONE_COPIES => catalog.copies = record::decode_body(bytes)?,
+                HASH_TAGS => {
+                    for lineage in record::decode_body::<Vec<KeyspaceId>>(bytes)? {
+                        catalog
+                            .lineages
+                            .update(lineage, |record| record.has_hash_tags = true);
+                    }
+                }
                 unknown => {
                     return Err(RecordError::body(format!(
                         "the catalog has section {unknown}, which a newer release wrote; run that release"

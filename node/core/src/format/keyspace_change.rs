@@ -38,11 +38,15 @@ impl From<KeyspaceChange> for ChangeLayout {
         let needs_wan_layout = read_leases.is_some() || pops.is_some();
 
         match (action, conflicts) {
-            (Some(action), None) if !needs_wan_layout => match action {
-                KeyspaceAction::Create(create) => Self::Create(Box::new(create)),
-                KeyspaceAction::Alter(alter) => Self::Alter(Box::new(alter)),
-                KeyspaceAction::Restore(create) => Self::Restore(Box::new(create)),
-            },
+            (Some(KeyspaceAction::Create(create)), None) if !needs_wan_layout => {
+                Self::Create(Box::new(create))
+            }
+            (Some(KeyspaceAction::Alter(alter)), None) if !needs_wan_layout => {
+                Self::Alter(Box::new(alter))
+            }
+            (Some(KeyspaceAction::Restore(create)), None) if !needs_wan_layout => {
+                Self::Restore(Box::new(create))
+            }
             (combined_with, Some(conflicts)) if !needs_wan_layout => {
                 Self::Conflicts(Box::new(ConflictPolicyRequest {
                     name,

@@ -12,10 +12,10 @@ use crate::api::alter_handover::{
 };
 use crate::api::internal_requests::{InternalRequest, InternalResponse};
 use crate::api::request::Response;
+use crate::catalog::Keyspace;
 use crate::catalog::feature_level::FeatureLevel;
 use crate::catalog::lease_transfer::LeaseTransfer;
 use crate::catalog::replication_peers::overlapping_groups;
-use crate::catalog::{Keyspace, shard_of, shard_of_hash};
 use crate::consensus::{Group, Proposer};
 use crate::error::Error;
 use crate::ids::GroupId;
@@ -229,14 +229,15 @@ fn can_adopt(group: &Group) -> bool {
 }
 
 /// Removes the leases, attached keys and results that a split assigns to other children. The op ids
-/// of transactions stay, because their records do not identify their keys.
+/// of transactions stay, because their records do not identify their keys, and so do all op ids of a
+/// keyspace with hash tags.
 fn retain_own_records(page: &mut HandoverPage, id: GroupId, node: &NodeContext) {
-    let shards = node.shard_count(id.keyspace);
-    let is_own = |name: &[u8]| shard_of(name, shards) == id.shard;
+    let sharding = node.sharding(id.keyspace);
+    let is_own = |name: &[u8]| sharding.shard_of(name) == id.shard;
     page.leases.retain(|(name, _)| is_own(name));
     page.attached_keys.retain(|attached| is_own(&attached.key));
     page.operations.retain(|(_, record)| {
-        written_key_hash(record).is_none_or(|hash| shard_of_hash(hash, shards) == id.shard)
+        written_key_hash(record).is_none_or(|hash| sharding.may_store_hash(id.shard, hash))
     });
 }
 

@@ -63,7 +63,7 @@ impl NodeContext {
     /// core. That shard's read index must have been applied.
     pub(crate) fn serve_lease_check(&self, check: &LeaseCheck) -> Result<Response, Error> {
         let keyspace = check.home.keyspace;
-        let shards = self.shard_count(keyspace);
-        reads::serve(&*self.engine, keyspace, shards, &check.query()).map(Response::Read)
+        let sharding = self.sharding(keyspace);
+        reads::serve(&*self.engine, keyspace, sharding, &check.query()).map(Response::Read)
     }
 }

@@ -20,6 +20,7 @@ use crate::api::request::{
     ShardRequest, WriteKind,
 };
 use crate::api::request_origin::{RequestOrigin, Requester};
+use crate::catalog::Sharding;
 use crate::catalog::mirror_placement::{mirror_replicas, mirror_zones};
 use crate::error::Error;
 use crate::ids::{KeyspaceId, NodeId, ShardId};
@@ -138,7 +139,7 @@ impl Read for MirrorGenerationReader<'_> {
 pub(crate) fn serve(
     read: &dyn Read,
     keyspace: KeyspaceId,
-    shards: u16,
+    sharding: Sharding,
     query: &Query,
     stamp: MirrorReadInfo,
 ) -> Result<ReadResult, Error> {
@@ -150,7 +151,7 @@ pub(crate) fn serve(
         };
         crate::reads::backup_delta::read_mirror_page(&state, place, request)?
     } else {
-        crate::reads::serve(&state, keyspace, shards, query)?
+        crate::reads::serve(&state, keyspace, sharding, query)?
     };
     Ok(ReadResult::Mirrored(Box::new(result), stamp))
 }
@@ -315,8 +316,8 @@ impl Mirrors {
             RequestOrigin::Driver(id) => tracker.out.reads.push(released(id)),
             RequestOrigin::Core => {}
             RequestOrigin::Peer(_, id) | RequestOrigin::Internal(id) => {
-                let shards = node.shard_count(read.keyspace);
-                match released(id).serve(&*node.engine, shards) {
+                let sharding = node.sharding(read.keyspace);
+                match released(id).serve(&*node.engine, sharding) {
                     Ok(result) => tracker.respond_with_read(origin, result, &node.config.bounds),
                     Err(error) => tracker.respond(origin, Err(error)),
                 }

@@ -8,6 +8,7 @@ use meridian_storage::{Read, View};
 use crate::api::inputs_outputs::{PinnedSnapshot, ReleasedRead};
 use crate::api::mirror::MirrorReadInfo;
 use crate::api::request::{Query, Read as ReadRequest, ReadResult};
+use crate::catalog::Sharding;
 use crate::error::Error;
 use crate::ids::{KeyspaceId, RequestId};
 use crate::store::write_workspace::WriteWorkspace;
@@ -52,24 +53,24 @@ impl ReleasedRead {
     pub fn serve_concurrently(
         &self,
         engine: &dyn meridian_storage::Engine,
-        shards: u16,
+        sharding: Sharding,
     ) -> Result<ReadResult, Error> {
         if self.pinned.is_some() {
-            self.serve(engine, shards)
+            self.serve(engine, sharding)
         } else {
-            self.serve(&*engine.view()?, shards)
+            self.serve(&*engine.view()?, sharding)
         }
     }
 
     /// Executes the read against the storage snapshot that was pinned for it, if any, and otherwise
-    /// against the current state of `engine`. `shards` is the keyspace's shard count.
-    pub fn serve(&self, engine: &dyn Read, shards: u16) -> Result<ReadResult, Error> {
+    /// against the current state of `engine`.
+    pub fn serve(&self, engine: &dyn Read, sharding: Sharding) -> Result<ReadResult, Error> {
         if let (Some(stamp), Some(pinned)) = (self.mirror, &self.pinned) {
-            return mirror::serve(&*pinned.view, self.keyspace, shards, &self.query, stamp);
+            return mirror::serve(&*pinned.view, self.keyspace, sharding, &self.query, stamp);
         }
         let result = match &self.pinned {
-            Some(pinned) => pinned.read(|state| self.run_query(state, shards)),
-            None => self.run_query(engine, shards),
+            Some(pinned) => pinned.read(|state| self.run_query(state, sharding)),
+            None => self.run_query(engine, sharding),
         };
         let result = result.map(|result| result.with_unchanged_through(self.applied))?;
         match (&self.metadata, &self.pinned) {
@@ -81,11 +82,11 @@ impl ReleasedRead {
 }
 
 impl ReleasedRead {
-    fn run_query(&self, state: &dyn Read, shards: u16) -> Result<ReadResult, Error> {
+    fn run_query(&self, state: &dyn Read, sharding: Sharding) -> Result<ReadResult, Error> {
         reads::serve_at(
             state,
             self.keyspace,
-            shards,
+            sharding,
             &self.query,
             self.expired_by_ms,
         )

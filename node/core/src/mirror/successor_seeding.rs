@@ -282,7 +282,7 @@ impl Mirrors {
             generation,
             filter: KeyFilter::Child {
                 shard: from.shard,
-                shards: node.shard_count(from.keyspace),
+                sharding: node.sharding(from.keyspace),
                 ignores_subkeys: false,
             },
             view: node.engine.view()?,

@@ -28,7 +28,7 @@ use meridian_storage::Read;
 
 use crate::api::field_selection::FieldSelection;
 use crate::api::request::{Query, ReadResult, ShardDigest};
-use crate::catalog::shard_of;
+use crate::catalog::Sharding;
 use crate::error::Error;
 use crate::ids::{KeyspaceId, ShardId};
 use crate::shard::leases;
@@ -38,15 +38,15 @@ use crate::shard::replication::recovered_writes;
 use crate::shard::transactions::{conditions, range_reads};
 use crate::store::keys::{ShardMetaKey, ShardPrefix, SubkeySummary, VersionKey};
 
-/// Executes `query` on a keyspace with `shards` shards. A version counts as expired only once its
+/// Executes `query` on a keyspace. A version counts as expired only once its
 /// expiry is logged.
 pub fn serve(
     read: &dyn Read,
     keyspace: KeyspaceId,
-    shards: u16,
+    sharding: Sharding,
     query: &Query,
 ) -> Result<ReadResult, Error> {
-    serve_at(read, keyspace, shards, query, None)
+    serve_at(read, keyspace, sharding, query, None)
 }
 
 /// Executes `query` like `serve`, but also hides versions whose expiry time has passed at
@@ -54,7 +54,7 @@ pub fn serve(
 pub(crate) fn serve_at(
     read: &dyn Read,
     keyspace: KeyspaceId,
-    shards: u16,
+    sharding: Sharding,
     query: &Query,
     expired_by_ms: Option<u64>,
 ) -> Result<ReadResult, Error> {
@@ -64,7 +64,9 @@ pub(crate) fn serve_at(
         ..LogicalKeyReader::as_logged(read, place(shard))
     };
     match query {
-        Query::Get { key } => reader(shard_of(key, shards)).load(key).map(ReadResult::Key),
+        Query::Get { key } => reader(sharding.shard_of(key))
+            .load(key)
+            .map(ReadResult::Key),
         Query::Scan {
             shard,
             from,
@@ -83,18 +85,18 @@ pub(crate) fn serve_at(
             scan.read_page(reader(*shard))
         }
         Query::Digest { shard } => shard_digest(read, place(*shard)).map(ReadResult::Digest),
-        Query::StampedGet { key } => read_key(reader(shard_of(key, shards)), key, None, true),
+        Query::StampedGet { key } => read_key(reader(sharding.shard_of(key)), key, None, true),
         Query::Fields {
             key,
             selection,
             is_stamped,
         } => read_key(
-            reader(shard_of(key, shards)),
+            reader(sharding.shard_of(key)),
             key,
             Some(selection),
             *is_stamped,
         ),
-        Query::Metadata { key } => metadata::read(reader(shard_of(key, shards)), key),
+        Query::Metadata { key } => metadata::read(reader(sharding.shard_of(key)), key),
         Query::Range {
             shard,
             from,

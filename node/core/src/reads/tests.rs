@@ -101,7 +101,9 @@ fn scan(
         filter,
         keys_only: false,
     };
-    let ReadResult::Page { keys, more } = serve(engine, KEYSPACE, 1, &query).unwrap() else {
+    let ReadResult::Page { keys, more } =
+        serve(engine, KEYSPACE, Sharding::by_key(1), &query).unwrap()
+    else {
         panic!("not a page")
     };
     (
@@ -117,7 +119,7 @@ fn get_of_an_absent_key_returns_an_empty_set() {
     let result = serve(
         &engine(&[]),
         KEYSPACE,
-        1,
+        Sharding::by_key(1),
         &Query::Get {
             key: Bytes::from_static(b"k"),
         },
@@ -131,7 +133,7 @@ fn get_returns_every_sibling() {
     let Ok(ReadResult::Key(set)) = serve(
         &engine,
         KEYSPACE,
-        1,
+        Sharding::by_key(1),
         &Query::Get {
             key: Bytes::from_static(b"k"),
         },
@@ -217,7 +219,9 @@ fn keys_only_scan_omits_values_and_keeps_dots() {
             filter: ScanFilter::Live,
             keys_only,
         };
-        let Ok(ReadResult::Page { keys, .. }) = serve(&engine, KEYSPACE, 1, &query) else {
+        let Ok(ReadResult::Page { keys, .. }) =
+            serve(&engine, KEYSPACE, Sharding::by_key(1), &query)
+        else {
             panic!("not a page")
         };
         keys.into_iter().next().unwrap().1
@@ -276,7 +280,9 @@ fn keys_only_scan_preserves_the_number_of_versions() {
             filter: ScanFilter::Conflicts,
             keys_only,
         };
-        let Ok(ReadResult::Page { keys, .. }) = serve(&engine, KEYSPACE, 1, &query) else {
+        let Ok(ReadResult::Page { keys, .. }) =
+            serve(&engine, KEYSPACE, Sharding::by_key(1), &query)
+        else {
             panic!("not a page")
         };
         let [(_, set)] = keys.as_slice() else {
@@ -294,9 +300,12 @@ fn siblings_with_equal_values_are_not_listed_as_conflicts() {
     let engine = engine(&[put("k"), same]);
     let listed = scan(&engine, "", None, 5, ScanFilter::Conflicts);
     assert_eq!(listed, (Vec::new(), false));
-    let Ok(ReadResult::Digest(digest)) =
-        serve(&engine, KEYSPACE, 1, &Query::Digest { shard: SHARD })
-    else {
+    let Ok(ReadResult::Digest(digest)) = serve(
+        &engine,
+        KEYSPACE,
+        Sharding::by_key(1),
+        &Query::Digest { shard: SHARD },
+    ) else {
         panic!("not a digest")
     };
     assert_eq!((digest.keys, digest.conflicts), (1, 0));
@@ -304,11 +313,15 @@ fn siblings_with_equal_values_are_not_listed_as_conflicts() {
 
 #[test]
 fn digest_covers_live_content_and_ignores_tombstones() {
-    let digest =
-        |engine: &MemoryEngine| match serve(engine, KEYSPACE, 1, &Query::Digest { shard: SHARD }) {
-            Ok(ReadResult::Digest(digest)) => digest,
-            other => panic!("not a digest: {other:?}"),
-        };
+    let digest = |engine: &MemoryEngine| match serve(
+        engine,
+        KEYSPACE,
+        Sharding::by_key(1),
+        &Query::Digest { shard: SHARD },
+    ) {
+        Ok(ReadResult::Digest(digest)) => digest,
+        other => panic!("not a digest: {other:?}"),
+    };
     let plain = digest(&engine(&[put("a"), put("b"), sibling("b")]));
     assert_eq!((plain.keys, plain.conflicts), (2, 1));
     assert_eq!(
@@ -342,7 +355,7 @@ fn read_of_a_corrupt_record_fails() {
     for query in [Query::Get { key }, scan, Query::Digest { shard: SHARD }] {
         let detail = "Version \"a\" of shard 1/0: unsupported format 9 (expected 3)".to_owned();
         assert_eq!(
-            serve(&engine, KEYSPACE, 1, &query),
+            serve(&engine, KEYSPACE, Sharding::by_key(1), &query),
             Err(Error::Corruption { detail })
         );
     }

@@ -20,6 +20,8 @@ use mirror_progress::MirrorProgress;
 use staleness::StalenessTracker;
 use waiting_reads::WaitingReads;
 
+use meridian_causal::OpId;
+
 use crate::api::request::{GroupStatus, RejectReasons};
 use crate::api::request_origin::RequestOrigin;
 use crate::consensus::access_preconditions::AccessKind;
@@ -32,6 +34,7 @@ use crate::node_context::NodeContext;
 use crate::replication::Replicator;
 use crate::time::Now;
 use crate::tracker::RequestTracker;
+use crate::tracker::waiters::Waiter;
 
 /// A Raft group with the components that this core keeps for it.
 pub(crate) struct Replica {
@@ -117,6 +120,21 @@ impl Replica {
         if self.leader_state.is_idle() && self.replication.is_quiescent() {
             self.group.quiesce_if_idle(now);
         }
+    }
+
+    /// Responds to `request` once `zones` zones have all that the transaction `op_id` has written here.
+    pub(crate) fn await_zones(
+        &mut self,
+        node: &NodeContext,
+        tracker: &mut RequestTracker,
+        request: &Waiter,
+        op_id: OpId,
+        zones: u16,
+    ) {
+        let progress = ZoneReplicationProgress::new(node, &self.group, &self.replication);
+        self.leader_state
+            .zone_acks
+            .await_shard_writes(&progress, tracker, request, op_id, zones);
     }
 
     /// Responds to the pending writes that enough zones have stored.

@@ -78,11 +78,15 @@ impl ReplicationContext<'_> {
 
     /// Returns the keys that the group `from` sends to its peer `to`.
     pub(super) fn key_filter(&self, from: GroupId, to: ReplicationEndpoint) -> KeyFilter {
-        let children = self.catalog.keyspaces.get(&to.keyspace);
-        let children = children.filter(|_| self.catalog.is_split_of(to.keyspace, from.keyspace));
-        children.map_or(KeyFilter::All, |children| KeyFilter::Child {
+        let children = self.catalog.sharding_of(to.keyspace);
+        let mut children =
+            children.filter(|_| self.catalog.is_split_of(to.keyspace, from.keyspace));
+        if let Some(sharding) = &mut children {
+            sharding.has_hash_tags &= !self.config.injected_bugs.split_ignores_tag.is_on();
+        }
+        children.map_or(KeyFilter::All, |sharding| KeyFilter::Child {
             shard: to.shard,
-            shards: children.shards,
+            sharding,
             ignores_subkeys: self.config.injected_bugs.split_fields_by_name.is_on(),
         })
     }

@@ -51,7 +51,12 @@ impl Core {
                     return self.tracker.respond(routed.origin, Err(error));
                 }
             }
-            Some(KeyspaceAction::Create(create) | KeyspaceAction::Restore(create)) => {
+            Some(
+                KeyspaceAction::Create(create)
+                | KeyspaceAction::Restore(create)
+                | KeyspaceAction::CreateWithHashTags(create)
+                | KeyspaceAction::RestoreWithHashTags(create),
+            ) => {
                 create.shards.get_or_insert(self.node.config.default_shards);
             }
             None => {}

@@ -14,7 +14,6 @@ use crate::api::request::{ReadLevel, Request, ShardRequest};
 use crate::api::request_origin::RequestOrigin;
 use crate::api::transaction::{TransactionAction, TransactionComparison};
 use crate::api::write::WriteIntent;
-use crate::catalog::shard_of;
 use crate::consensus::Group;
 use crate::core::Core;
 use crate::error::Error;
@@ -127,7 +126,7 @@ impl Core {
         let store = CachedReader::new(&*self.node.engine, &self.record_cache);
         for needed in NeededValues::for_request(request) {
             let (NeededValues::KeyOnly(key) | NeededValues::WithFields(key)) = needed;
-            if shard_of(key, self.node.shard_count(id.keyspace)) != id.shard {
+            if self.node.sharding(id.keyspace).shard_of(key) != id.shard {
                 continue;
             }
             match needed {

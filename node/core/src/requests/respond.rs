@@ -11,6 +11,7 @@ use crate::api::internal_requests::InternalResponse;
 use crate::api::request::{ReadResult, Receipt, Response};
 use crate::api::request_origin::RequestOrigin;
 use crate::api::write::ProposalWaiter;
+use crate::catalog::Sharding;
 use crate::consensus::Group;
 use crate::core::Core;
 use crate::error::Error;
@@ -109,14 +110,14 @@ impl Core {
     pub fn serve_released_read(
         &self,
         released: &ReleasedRead,
-        shards: u16,
+        sharding: Sharding,
     ) -> Result<ReadResult, Error> {
         let engine = &*self.node.engine;
         if self.groups_in_turn.is_empty() {
-            return released.serve(&CachedReader::new(engine, &self.record_cache), shards);
+            return released.serve(&CachedReader::new(engine, &self.record_cache), sharding);
         }
         // The cache already contains the current turn's batch, which may not be written yet.
-        released.serve(engine, shards)
+        released.serve(engine, sharding)
     }
 
     /// Executes a read that has nothing left to wait for. A read from the local driver (the server
@@ -128,8 +129,8 @@ impl Core {
             RequestOrigin::Driver(_) => self.tracker.out.reads.push(released),
             RequestOrigin::Core => {}
             RequestOrigin::Peer(..) | RequestOrigin::Internal(_) => {
-                let shards = self.node.shard_count(released.keyspace);
-                match self.serve_released_read(&released, shards) {
+                let sharding = self.node.sharding(released.keyspace);
+                match self.serve_released_read(&released, sharding) {
                     Ok(result) => {
                         self.tracker
                             .respond_with_read(origin, result, &self.node.config.bounds);

@@ -9,7 +9,6 @@ use crate::api::request::{
     ShardRequest, WriteKind,
 };
 use crate::api::request_origin::Requester;
-use crate::catalog::shard_of;
 use crate::consensus::access_preconditions::AccessKind;
 use crate::consensus::{Group, Proposer, RequestPath};
 use crate::core::Core;
@@ -352,8 +351,8 @@ impl NodeContext {
             Request::Shard(ShardRequest::Read(read)) => self.group_for_read(read),
             Request::Shard(request) => {
                 let keyspace = request.keyspace();
-                let shards = self.shard_count(keyspace);
-                self.group_for_shard(keyspace, request.shard(|key| shard_of(key, shards)))
+                let sharding = self.sharding(keyspace);
+                self.group_for_shard(keyspace, request.shard(|key| sharding.shard_of(key)))
             }
             Request::Internal(inner) => {
                 let (keyspace, shard) = inner.target_shard();

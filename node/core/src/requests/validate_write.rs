@@ -57,9 +57,7 @@ pub(super) fn propose_leased_write(
         tracker.respond(routed.origin, Err(error));
         return;
     }
-    let keyspace = node.catalog.keyspaces.get(&write.keyspace);
-    let is_local_lease =
-        keyspace.is_some_and(|record| record.shard_of(&lease.name) == proposer.id().shard);
+    let is_local_lease = node.sharding(write.keyspace).shard_of(&lease.name) == proposer.id().shard;
     if let Some(ticket) =
         tracker.register_request(routed, WaitReason::Write(proposer.id(), write.op_id, 1))
     {

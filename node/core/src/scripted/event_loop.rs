@@ -198,8 +198,7 @@ impl<S: Script> ScriptedCluster<S> {
     fn route_outputs(&mut self, node: usize, index: usize, mut out: Outputs) {
         if let Some(core) = self.nodes[node].core_mut(index) {
             for read in &out.reads {
-                let shards = core.node.shard_count(read.keyspace);
-                let result = core.serve_released_read(read, shards);
+                let result = core.serve_released_read(read, core.node.sharding(read.keyspace));
                 out.replies.push((read.id, result.map(Response::Read)));
             }
         }

@@ -36,7 +36,6 @@ use crate::api::transaction::{
     WrittenParts,
 };
 use crate::catalog::feature_level::FeatureLevel;
-use crate::catalog::shard_of;
 use crate::consensus::{Group, RequestPath};
 use crate::core::Core;
 use crate::error::{EffectStatus, Error};
@@ -330,9 +329,9 @@ impl Core {
                         self.stored_results(group, &attempt.transaction, transacted.succeeded);
                     self.send_verdict(id, &attempt, TxnDecision::Aborted);
                 } else {
-                    let shards = self.node.shard_count(attempt.transaction.keyspace);
+                    let sharding = self.node.sharding(attempt.transaction.keyspace);
                     transacted.results =
-                        merge_results(&attempt, &transacted, |key| shard_of(key, shards));
+                        merge_results(&attempt, &transacted, |key| sharding.shard_of(key));
                     self.tracker
                         .observe_txn_stage(&self.node, id, CrashPoint::DecisionAnnounced);
                     let calls = self.with_group(group, |replica, node, _| {

@@ -71,11 +71,8 @@ impl NodeContext {
         &self,
         transaction: &Transaction,
     ) -> Result<BTreeMap<ShardId, TransactionPart>, Error> {
-        let keyspace = self
-            .catalog
-            .keyspaces
-            .get(&transaction.keyspace)
-            .ok_or(Error::KeyspaceNotFound)?;
+        let sharding = self.catalog.sharding_of(transaction.keyspace);
+        let sharding = sharding.ok_or(Error::KeyspaceNotFound)?;
         let mut parts: BTreeMap<ShardId, TransactionPart> = BTreeMap::new();
         for compare in &transaction.compare {
             let shard = match compare {
@@ -85,9 +82,9 @@ impl NodeContext {
                 | TransactionComparison::Exists { key }
                 | TransactionComparison::Value { key, .. }
                 | TransactionComparison::Members { key, .. }
-                | TransactionComparison::Context { key, .. } => keyspace.shard_of(key),
+                | TransactionComparison::Context { key, .. } => sharding.shard_of(key),
             };
-            if shard.0 >= keyspace.shards {
+            if shard.0 >= sharding.shards {
                 let message = format!("the keyspace has no shard {}", shard.0);
                 return Err(Error::InvalidArgument { message });
             }
@@ -98,11 +95,11 @@ impl NodeContext {
                 .push(compare.clone());
         }
         for action in &transaction.then {
-            let part = parts.entry(keyspace.shard_of(action.key())).or_default();
+            let part = parts.entry(sharding.shard_of(action.key())).or_default();
             part.then.push(action.clone());
         }
         for action in &transaction.otherwise {
-            let part = parts.entry(keyspace.shard_of(action.key())).or_default();
+            let part = parts.entry(sharding.shard_of(action.key())).or_default();
             part.otherwise.push(action.clone());
         }
         Ok(parts)

@@ -7,6 +7,7 @@ use meridian_causal::{Content, OpId};
 use meridian_core::api::node_condition::NodeCondition;
 use meridian_core::api::request::{Query, ReadResult, Request, Response, Write};
 use meridian_core::api::write::WriteIntent;
+use meridian_core::catalog::Sharding;
 use meridian_core::ids::NodeId;
 use meridian_core::{Error, Input};
 
@@ -27,7 +28,8 @@ fn resolve(world: &mut SimulatedZones, key: &str, value: &str) -> Result<Respons
     let key = Bytes::copy_from_slice(key.as_bytes());
     let query = Query::Get { key: key.clone() };
     let engine = &*world.nodes[FULL].engine;
-    let found = meridian_core::reads::serve(engine, world.keyspace(FULL), 1, &query);
+    let found =
+        meridian_core::reads::serve(engine, world.keyspace(FULL), Sharding::by_key(1), &query);
     let ReadResult::Key(set) = found.unwrap() else {
         panic!("another answer")
     };

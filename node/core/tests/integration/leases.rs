@@ -8,6 +8,7 @@ use meridian_core::api::request::{
     Query, ReadResult, Request, Response, ShardRequest, Write, WriteKind,
 };
 use meridian_core::api::write::WriteIntent;
+use meridian_core::catalog::Sharding;
 use meridian_core::catalog::{Policy, shard_of};
 use meridian_core::ids::{KeyspaceId, NodeId, RequestId, ShardId};
 use meridian_core::limits::{LEASE_TTL_MS_MAX, LEASES_MAX};
@@ -142,7 +143,7 @@ impl LeaseCluster {
         let response = serve(
             &*self.nodes[node].engine,
             KeyspaceId::DEFAULT,
-            SHARDS,
+            Sharding::by_key(SHARDS),
             &query,
         )
         .unwrap();

@@ -9,6 +9,7 @@ use meridian_core::api::recovered_writes::RecoveredWriteOutcome;
 use meridian_core::api::request::{
     AlterAction, KeyspaceAlter, Query, Read, ReadLevel, ReadResult, Request, Response,
 };
+use meridian_core::catalog::Sharding;
 use meridian_core::catalog::{
     Mode, Policy, PolicyChange, PromotionDivergence, WriteRecoveryStatus, shard_of,
 };
@@ -140,7 +141,13 @@ fn recovered_writes(
             from: Bytes::new(),
         };
         let engine = &*world.nodes[node].engine;
-        let result = serve(engine, world.keyspace(node), SHARDS, &query).unwrap();
+        let result = serve(
+            engine,
+            world.keyspace(node),
+            Sharding::by_key(SHARDS),
+            &query,
+        )
+        .unwrap();
         let ReadResult::RecoveredWrites { counts, rows, next } = result else {
             panic!("another answer")
         };

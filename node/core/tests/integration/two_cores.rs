@@ -7,6 +7,7 @@ use meridian_core::api::lease::{LeaseAcquire, LeaseRef};
 use meridian_core::api::request::{Query, ReadResult, Response, ShardRequest, Write, WriteKind};
 use meridian_core::api::write::WriteIntent;
 use meridian_core::catalog::Policy;
+use meridian_core::catalog::Sharding;
 use meridian_core::ids::KeyspaceId;
 use meridian_core::reads::serve;
 
@@ -71,7 +72,7 @@ impl TwoCoreNode {
         let result = serve(
             &*self.nodes[0].engine,
             KeyspaceId::DEFAULT,
-            SHARDS,
+            Sharding::by_key(SHARDS),
             &Query::Get { key },
         );
         let ReadResult::Key(set) = result.unwrap() else {

@@ -39,6 +39,7 @@ pub(crate) fn keyspace_to_wire(catalog: &Catalog, keyspace: &Keyspace) -> pb::Ke
         id: u64::from(keyspace.lineage.0),
         mode: keyspace.policy.mode.name().to_owned(),
         shards: u32::from(keyspace.shards),
+        hash_tags: catalog.sharding(keyspace).has_hash_tags,
         recovered: catalog.is_recovered(keyspace.id),
         policy: Some(with_conflicts(
             pb::Policy {

@@ -32,7 +32,7 @@ impl RequestScope<'_> {
                 TransactionComparison::Unchanged {
                     stamp: version_stamps::key_from_wire(
                         &stamp,
-                        self.log_incarnation(self.keyspace.shard_of(&key)),
+                        self.log_incarnation(self.shard_of(&key)),
                     )?,
                     key,
                 }

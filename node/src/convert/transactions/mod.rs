@@ -67,7 +67,7 @@ impl RequestScope<'_> {
         let authorized = self.permissions.authorize_all(accesses)?;
         Ok(PreparedRequest {
             authorized,
-            shard: transaction.anchor(|key| self.keyspace.shard_of(key)),
+            shard: transaction.anchor(|key| self.shard_of(key)),
             action_keys: Some(Box::new(action_keys(&transaction))),
             member_ops: Vec::new(),
             request: Request::from(transaction),
@@ -106,7 +106,7 @@ impl RequestScope<'_> {
             | TransactionComparison::Exists { key }
             | TransactionComparison::Value { key, .. }
             | TransactionComparison::Members { key, .. }
-            | TransactionComparison::Context { key, .. } => self.keyspace.shard_of(key),
+            | TransactionComparison::Context { key, .. } => self.shard_of(key),
         }
     }
 

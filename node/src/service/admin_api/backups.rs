@@ -28,7 +28,7 @@ use crate::convert::backups as convert;
 use crate::convert::keyspace_policy::{self, keyspace_to_wire};
 use crate::convert::keyspace_settings::settings_from_wire;
 use crate::convert::maps::require_whole;
-use crate::convert::request_scope::RequestScope;
+use crate::convert::request_scope::{RequestScope, take_hash_tags_suffix};
 use crate::convert::view_tokens;
 use crate::core_client::CoreCall;
 use crate::cores::RequestKind;
@@ -129,10 +129,27 @@ fn restore_begin_request(
     KeyspaceChange::restore(create).with_settings(settings)
 }
 
+/// Rejects a backup that would record the wrong sharding, because a restore would misplace its keys.
+fn check_hash_tags_expected(scope: &RequestScope<'_>, is_expected: bool) -> Result<(), ApiError> {
+    let name = &scope.keyspace.name;
+    let message = match (
+        scope.catalog.sharding(scope.keyspace).has_hash_tags,
+        is_expected,
+    ) {
+        (true, false) => format!(
+            "keyspace {name} has hash tags, which this client cannot back up; use a current kv"
+        ),
+        (false, true) => format!("keyspace {name} has no hash tags, but the request expects them"),
+        (true, true) | (false, false) => return Ok(()),
+    };
+    Err(ApiError::invalid("INVALID_ARGUMENT", message))
+}
+
 impl AdminService {
     async fn read_changed_page(
         &self,
         request: pb::ChangedRequest,
+        expects_hash_tags: bool,
         (authorized, timeout): AdminCtx,
     ) -> Result<pb::ChangedResponse, ApiError> {
         let (catalog, accepts_large_maps) = (self.calls.shared.catalog(), request.large_maps);
@@ -142,6 +159,7 @@ impl AdminService {
             self.calls.shared.zone,
             self.calls.shared.clock.times(),
         )?;
+        check_hash_tags_expected(&scope, expects_hash_tags)?;
         let shard = ShardId(request.shard.saturating_as::<u16>());
         let call = if request.stale {
             stale_read(scope.keyspace, shard, request, authorized)?
@@ -204,9 +222,10 @@ impl AdminService {
 
     async fn begin_restore(
         &self,
-        request: pb::RestoreBeginRequest,
+        mut request: pb::RestoreBeginRequest,
         (authorized, timeout): AdminCtx,
     ) -> Result<pb::RestoreBeginResponse, ApiError> {
+        let has_hash_tags = take_hash_tags_suffix(&mut request.name);
         let catalog = self.calls.shared.catalog();
         let settings =
             settings_from_wire(&catalog, ConflictPolicy::default(), request.policy.as_ref())?;
@@ -218,7 +237,8 @@ impl AdminService {
             local_zone: self.calls.shared.zone,
         };
 
-        let begin = restore_begin_request(catalog.level, create, settings);
+        let begin =
+            restore_begin_request(catalog.level, create, settings).with_hash_tags(has_hash_tags);
         let result = self.calls.call(control_call(begin, authorized), timeout);
         let CoreResponse::KeyspaceCreated(id) = result.await.map_err(ApiError::from_core)? else {
             return Err(ApiError::unexpected_response());
@@ -307,11 +327,15 @@ fn to_response<T>(result: Result<T, ApiError>) -> Result<Response<T>, Status> {
 impl Backups for AdminService {
     async fn changed(
         &self,
-        request: Request<pb::ChangedRequest>,
+        mut request: Request<pb::ChangedRequest>,
     ) -> Result<Response<pb::ChangedResponse>, Status> {
+        let expects_hash_tags = take_hash_tags_suffix(&mut request.get_mut().keyspace);
         let ctx =
             self.authorize_keyspace(&request, Permission::Read, &request.get_ref().keyspace)?;
-        to_response(self.read_changed_page(request.into_inner(), ctx).await)
+        to_response(
+            self.read_changed_page(request.into_inner(), expects_hash_tags, ctx)
+                .await,
+        )
     }
 
     async fn backup_begin(

@@ -51,6 +51,7 @@ use crate::connections::RemoteInfo;
 use crate::convert::ApiError;
 use crate::convert::keyspace_policy::{self, keyspace_to_wire, keyspaces_to_wire};
 use crate::convert::keyspace_settings::settings_from_wire;
+use crate::convert::request_scope::take_hash_tags_suffix;
 use crate::limits::PAGE_BYTES_MAX;
 pub(crate) use catalog_change::control_call;
 use catalog_change::{FailedChange, Resend};
@@ -91,9 +92,10 @@ pub(super) fn authorize_operator<T>(request: &Request<T>) -> Result<AdminCtx, St
 impl AdminService {
     async fn create_keyspace(
         &self,
-        request: pb::KeyspaceCreateRequest,
+        mut request: pb::KeyspaceCreateRequest,
         (authorized, timeout): AdminCtx,
     ) -> Result<pb::Keyspace, ApiError> {
+        let has_hash_tags = take_hash_tags_suffix(&mut request.name);
         let catalog = self.calls.shared.catalog();
         let mut settings =
             settings_from_wire(&catalog, ConflictPolicy::default(), request.policy.as_ref())?;
@@ -113,7 +115,9 @@ impl AdminService {
             policy,
             local_zone: self.calls.shared.zone,
         };
-        let change = KeyspaceChange::create(create).with_settings(settings);
+        let change = KeyspaceChange::create(create)
+            .with_settings(settings)
+            .with_hash_tags(has_hash_tags);
 
         let result = self.calls.call(control_call(change, authorized), timeout);
         let CoreResponse::KeyspaceCreated(id) = result.await.map_err(ApiError::from_core)? else {

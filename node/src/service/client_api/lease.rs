@@ -73,7 +73,7 @@ impl KvService {
         let Ok(found) = find_keyspace(&catalog, keyspace) else {
             return;
         };
-        let (keyspace, shard) = (found.id, found.shard_of(&lease.name));
+        let (keyspace, shard) = (found.id, catalog.sharding(found).shard_of(&lease.name));
         let target = (keyspace, shard, Authorized::internal());
         let request =
             Request::from(ShardRequest::LeaseEnd { keyspace, lease }).with_forwarding(true);
@@ -211,7 +211,7 @@ impl KvService {
     ) -> Result<LeaseLocation, ApiError> {
         self.with_scope(keyspace, permissions, |scope| {
             let authorized = scope.authorize_lease(permission, name)?;
-            Ok((scope.keyspace.id, scope.keyspace.shard_of(name), authorized))
+            Ok((scope.keyspace.id, scope.shard_of(name), authorized))
         })
     }
 

@@ -80,7 +80,11 @@ impl KeyWaiters {
 
         let mut groups = self.lock();
         for key in keys {
-            let record = catalog.serving_group(found.id, found.shard_of(key), calls.shared.zone);
+            let record = catalog.serving_group(
+                found.id,
+                catalog.sharding(found).shard_of(key),
+                calls.shared.zone,
+            );
             let group = record?.id;
             let by_key = groups.entry(group).or_insert_with(|| {
                 let follower = ShardFollower {

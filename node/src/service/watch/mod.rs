@@ -438,7 +438,7 @@ fn permission_check(
 
 fn watched_shards(scope: &RequestScope<'_>, selection: &WatchSelection) -> BTreeSet<ShardId> {
     match selection {
-        WatchSelection::Key(key) => BTreeSet::from([scope.keyspace.shard_of(key)]),
+        WatchSelection::Key(key) => BTreeSet::from([scope.shard_of(key)]),
         WatchSelection::Prefix(_) => (0..scope.keyspace.shards).map(ShardId).collect(),
     }
 }

@@ -28,6 +28,10 @@ pub enum KeyspaceAction {
     /// Creates the keyspace that a restore will fill, and deletes any remains of an earlier restore
     /// under the same name.
     Restore(KeyspaceCreate),
+    /// Like `Create`, for a keyspace with hash tags.
+    CreateWithHashTags(KeyspaceCreate),
+    /// Like `Restore`, for a keyspace with hash tags.
+    RestoreWithHashTags(KeyspaceCreate),
 }
 
 impl KeyspaceChange {
@@ -61,6 +65,21 @@ impl KeyspaceChange {
         Self { settings, ..self }
     }
 
+    /// Returns this change such that a keyspace which it creates has hash tags, if `has_hash_tags` is set.
+    #[must_use]
+    pub fn with_hash_tags(mut self, has_hash_tags: bool) -> Self {
+        self.action = match self.action {
+            Some(KeyspaceAction::Create(create)) if has_hash_tags => {
+                Some(KeyspaceAction::CreateWithHashTags(create))
+            }
+            Some(KeyspaceAction::Restore(create)) if has_hash_tags => {
+                Some(KeyspaceAction::RestoreWithHashTags(create))
+            }
+            other => other,
+        };
+        self
+    }
+
     fn of_action(name: String, action: KeyspaceAction) -> Self {
         Self {
             name,
@@ -75,6 +94,12 @@ impl KeyspaceChange {
             (Some(KeyspaceAction::Alter(alter)), _) => alter.required_level(),
             (Some(KeyspaceAction::Restore(_)), true) => FeatureLevel::BACKUPS,
             (Some(KeyspaceAction::Restore(_)), false) => FeatureLevel::AGREED_TIME,
+            (
+                Some(
+                    KeyspaceAction::CreateWithHashTags(_) | KeyspaceAction::RestoreWithHashTags(_),
+                ),
+                _,
+            ) => FeatureLevel::HASH_TAGS,
             // No earlier layout can carry a change of nothing.
             (None, true) => FeatureLevel::WAN,
         };

@@ -16,8 +16,8 @@ mod write;
 use crate::api::internal_requests::InternalRequest;
 use crate::api::node_requests::NodeRequest;
 use crate::api::transaction::Transaction;
+use crate::catalog::Catalog;
 use crate::catalog::feature_level::FeatureLevel;
-use crate::catalog::{Catalog, shard_of};
 use crate::ids::ShardId;
 
 pub use control::ControlRequest;
@@ -53,9 +53,11 @@ impl Request {
     pub fn shard(&self, catalog: &Catalog) -> ShardId {
         match self {
             Self::Shard(request) => {
-                let keyspace = catalog.keyspaces.get(&request.keyspace());
-                let shards = keyspace.map_or(0, |keyspace| keyspace.shards);
-                request.shard(|key| shard_of(key, shards))
+                let sharding = catalog.sharding_of(request.keyspace());
+                sharding.map_or_else(
+                    || request.shard(|_| ShardId(0)),
+                    |sharding| request.shard(|key| sharding.shard_of(key)),
+                )
             }
             Self::Internal(inner) => inner.target_shard().1,
             Self::Local(LocalRequest::Recovery(request)) => ShardId(request.core),

@@ -161,6 +161,11 @@ fn is_known_section(number: u8) -> bool {
 fn catalog_sections(records: &mut Records) {
     records.catalog_section(1, |catalog| catalog.grants_required = true);
     records.catalog_section(2, |catalog| catalog.copies = generate(0));
+    records.catalog_section(3, |catalog| {
+        catalog
+            .lineages
+            .update(generate(0), |record| record.has_hash_tags = true);
+    });
 }
 
 /// Returns a catalog with all the fields that `level` stores, apart from the sections.

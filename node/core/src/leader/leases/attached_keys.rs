@@ -126,7 +126,7 @@ impl NodeContext {
 
     fn lease_home_group(&self, requester: GroupId, name: &Bytes) -> Option<GroupId> {
         let keyspace = self.catalog.keyspaces.get(&requester.keyspace)?;
-        let shard: ShardId = keyspace.shard_of(name);
+        let shard: ShardId = self.catalog.sharding(keyspace).shard_of(name);
         let record = self
             .catalog
             .group_of(requester.keyspace, shard, requester.zone)?;

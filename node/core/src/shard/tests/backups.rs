@@ -7,6 +7,7 @@ use super::*;
 use crate::api::backup::{BackupPage, BackupQuery, BackupSelection, LogPosition};
 use crate::api::lease::{AcquireLeaseOp, LeaseOutcome};
 use crate::api::request::{Query, ReadResult};
+use crate::catalog::Sharding;
 use crate::catalog::feature_level::FeatureLevel;
 use crate::limits::DELETION_LOG_BYTES_MAX;
 use crate::log::command::BackupEvent;
@@ -48,9 +49,13 @@ impl TestZone {
                 from,
                 selection,
             });
-            let ReadResult::BackupDelta(page) =
-                crate::reads::serve(&self.engine, SHARD_PREFIX.keyspace, 1, &query).unwrap()
-            else {
+            let ReadResult::BackupDelta(page) = crate::reads::serve(
+                &self.engine,
+                SHARD_PREFIX.keyspace,
+                Sharding::by_key(1),
+                &query,
+            )
+            .unwrap() else {
                 panic!("another answer")
             };
             let next = page.next.clone();

@@ -8,6 +8,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::api::request::{Query, ReadResult};
+use crate::catalog::Sharding;
 use crate::reads::serve;
 
 const ZONES: [u16; 3] = [1, 2, 3];
@@ -248,7 +249,7 @@ impl ModelCluster {
             serve(
                 &zone.engine,
                 SHARD_PREFIX.keyspace,
-                1,
+                Sharding::by_key(1),
                 &Query::Digest {
                     shard: SHARD_PREFIX.shard,
                 },

@@ -8,6 +8,7 @@ use proptest::test_runner::RngSeed;
 use super::*;
 use crate::api::request::{Query, ReadResult, ScanFilter};
 use crate::api::transaction::TransactionComparison;
+use crate::catalog::Sharding;
 use crate::catalog::conflict_policy::ConflictPolicy;
 use crate::catalog::feature_level::FeatureLevel;
 use crate::reads::serve_at;
@@ -83,7 +84,14 @@ fn expire(zone: &mut TestZone, now_ms: u64) {
 }
 
 fn query(zone: &TestZone, query: &Query, now_ms: Option<u64>) -> ReadResult {
-    serve_at(&zone.engine, SHARD_PREFIX.keyspace, 1, query, now_ms).unwrap()
+    serve_at(
+        &zone.engine,
+        SHARD_PREFIX.keyspace,
+        Sharding::by_key(1),
+        query,
+        now_ms,
+    )
+    .unwrap()
 }
 
 /// Returns the key's stored sibling set, as a get, a transaction's read and the Redis commands

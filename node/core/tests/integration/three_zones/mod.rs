@@ -8,6 +8,7 @@ use meridian_core::api::request::{
 };
 use meridian_core::api::write::WriteIntent;
 use meridian_core::catalog::Policy;
+use meridian_core::catalog::Sharding;
 use meridian_core::catalog::feature_level::VersionAnnouncement;
 use meridian_core::ids::{GroupId, KeyspaceId, ShardId};
 use meridian_core::reads::serve;
@@ -182,7 +183,12 @@ impl SimulatedZones {
             engine.write(&turn.batch, turn.durability).unwrap();
             core.on_batch_written(now, &mut out);
             let key = Bytes::copy_from_slice(remote.1.as_bytes());
-            let stored = serve(&**engine, keyspace, self.script.shards, &Query::Get { key });
+            let stored = serve(
+                &**engine,
+                keyspace,
+                Sharding::by_key(self.script.shards),
+                &Query::Get { key },
+            );
             let merged = matches!(stored.unwrap(), ReadResult::Key(set) if !set.is_empty());
             turns.push((!out.replies.is_empty(), merged));
         }
@@ -284,7 +290,7 @@ impl SimulatedZones {
         let result = serve(
             &*self.nodes[node].engine,
             self.keyspace(node),
-            self.script.shards,
+            Sharding::by_key(self.script.shards),
             &query,
         )
         .unwrap();
@@ -322,7 +328,13 @@ impl SimulatedZones {
             let query = Query::Digest { shard };
             let digest = |node: usize| {
                 let engine = &*self.nodes[node].engine;
-                serve(engine, self.keyspace(node), self.script.shards, &query).unwrap()
+                serve(
+                    engine,
+                    self.keyspace(node),
+                    Sharding::by_key(self.script.shards),
+                    &query,
+                )
+                .unwrap()
             };
             assert!((1..ZONES).all(|node| digest(node) == digest(0)));
         }

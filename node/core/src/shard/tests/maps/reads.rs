@@ -4,6 +4,7 @@ use meridian_causal::{SUBKEY_RANGE_END, Sibling};
 
 use super::*;
 use crate::api::request::{Query, ReadResult, ScanFilter};
+use crate::catalog::Sharding;
 use crate::reads::watch::{self, WatchPageLimits, WatchResult, WatchSelection};
 
 #[test]
@@ -26,9 +27,12 @@ fn scan_returns_a_map_as_one_key_and_continues_after_the_subkey_range() {
         filter: ScanFilter::Live,
         keys_only: false,
     };
-    let Ok(ReadResult::Page { keys, .. }) =
-        crate::reads::serve(&zone.engine, SHARD_PREFIX.keyspace, 8, &query)
-    else {
+    let Ok(ReadResult::Page { keys, .. }) = crate::reads::serve(
+        &zone.engine,
+        SHARD_PREFIX.keyspace,
+        Sharding::by_key(8),
+        &query,
+    ) else {
         panic!("no page")
     };
     assert_eq!(
@@ -120,9 +124,12 @@ fn delete_with_the_context_of_a_keys_only_scan_removes_all_fields() {
         filter: ScanFilter::Live,
         keys_only: true,
     };
-    let Ok(ReadResult::Page { keys, .. }) =
-        crate::reads::serve(&zone.engine, SHARD_PREFIX.keyspace, 8, &query)
-    else {
+    let Ok(ReadResult::Page { keys, .. }) = crate::reads::serve(
+        &zone.engine,
+        SHARD_PREFIX.keyspace,
+        Sharding::by_key(8),
+        &query,
+    ) else {
         panic!("no page")
     };
     let mut encoded = Vec::new();

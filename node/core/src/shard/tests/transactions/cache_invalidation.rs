@@ -4,6 +4,7 @@
 use super::*;
 use crate::api::cache_invalidation::{ChangePosition, InvalidatedKeys, InvalidationQuery};
 use crate::api::request::Query;
+use crate::catalog::Sharding;
 use crate::limits::INVALIDATION_CHANGES_MAX;
 
 impl TestZone {
@@ -14,7 +15,12 @@ impl TestZone {
             prefix,
             after,
         });
-        match crate::reads::serve(&self.engine, SHARD_PREFIX.keyspace, 1, &query) {
+        match crate::reads::serve(
+            &self.engine,
+            SHARD_PREFIX.keyspace,
+            Sharding::by_key(1),
+            &query,
+        ) {
             Ok(ReadResult::Invalidation(invalidations)) => invalidations,
             other => panic!("{other:?}"),
         }

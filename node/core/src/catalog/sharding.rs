@@ -1,0 +1,123 @@
+//! Assigns keys to shards. Clients compute the same function (`meridian_proto::routing`).
+//!
+//! Source: Fowler, Noll, Vo, "FNV hash", parameters for 64 bits. Hash tags follow the Redis Cluster
+//! specification.
+
+use super::{Catalog, Keyspace};
+use crate::ids::{KeyspaceId, ShardId};
+
+/// How a keyspace assigns keys to shards.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Sharding {
+    /// The number of shards.
+    pub shards: u16,
+    /// Whether only the hash tag of a key counts. It is fixed when the keyspace is created.
+    pub has_hash_tags: bool,
+}
+
+impl Sharding {
+    /// Returns the sharding of a keyspace without hash tags.
+    pub const fn by_key(shards: u16) -> Self {
+        Self {
+            shards,
+            has_hash_tags: false,
+        }
+    }
+
+    /// Returns the shard of `key`.
+    pub fn shard_of(self, key: &[u8]) -> ShardId {
+        let tag = self.has_hash_tags.then(|| hash_tag(key)).flatten();
+        shard_of(tag.unwrap_or(key), self.shards)
+    }
+
+    /// Returns whether `shard` may have the key whose [`key_hash`] is `hash`. With hash tags, any shard may.
+    pub(crate) fn may_store_hash(self, shard: ShardId, hash: u64) -> bool {
+        self.has_hash_tags || shard_of_hash(hash, self.shards) == shard
+    }
+}
+
+impl Catalog {
+    /// Returns how `keyspace` assigns keys to shards.
+    pub fn sharding(&self, keyspace: &Keyspace) -> Sharding {
+        Sharding {
+            shards: keyspace.shards,
+            has_hash_tags: self.lineages.get(keyspace.lineage).has_hash_tags,
+        }
+    }
+
+    /// Returns the sharding of the keyspace `id`, or `None` if it does not exist.
+    pub fn sharding_of(&self, id: KeyspaceId) -> Option<Sharding> {
+        self.keyspaces
+            .get(&id)
+            .map(|keyspace| self.sharding(keyspace))
+    }
+}
+
+/// Returns the bytes between the first `{` of `key` and the next `}`, if there are any.
+fn hash_tag(key: &[u8]) -> Option<&[u8]> {
+    let rest = key.get(key.iter().position(|byte| *byte == b'{')? + 1..)?;
+    let tag = rest.get(..rest.iter().position(|byte| *byte == b'}')?)?;
+    (!tag.is_empty()).then_some(tag)
+}
+
+/// Returns the shard of a key in a keyspace with `shards` shards and without hash tags.
+pub fn shard_of(key: &[u8], shards: u16) -> ShardId {
+    shard_of_hash(key_hash(key), shards)
+}
+
+fn shard_of_hash(hash: u64, shards: u16) -> ShardId {
+    let shard = hash.checked_rem(u64::from(shards)).unwrap_or(0);
+    ShardId(u16::try_from(shard).unwrap_or(0))
+}
+
+/// Returns the 64-bit FNV-1a hash that distributes keys over shards.
+pub fn key_hash(key: &[u8]) -> u64 {
+    key.iter().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
+        (hash ^ u64::from(*byte)).wrapping_mul(0x0000_0100_0000_01b3)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TAGGED: Sharding = Sharding {
+        shards: 251,
+        has_hash_tags: true,
+    };
+
+    #[test]
+    fn only_the_first_tag_of_a_key_selects_its_shard() {
+        for (key, tag) in [
+            ("order/{7}", "7"),
+            ("{7}/payment", "7"),
+            ("a{b}{c}", "b"),
+            ("a{{b}}", "{b"),
+            ("}a{b}", "b"),
+        ] {
+            assert_eq!(
+                TAGGED.shard_of(key.as_bytes()),
+                shard_of(tag.as_bytes(), 251),
+                "{key}"
+            );
+        }
+    }
+
+    #[test]
+    fn key_with_an_empty_or_unclosed_tag_is_hashed_whole() {
+        for key in ["order", "a{}{b}", "a{b", "a}b{", "{"] {
+            assert_eq!(
+                TAGGED.shard_of(key.as_bytes()),
+                shard_of(key.as_bytes(), 251),
+                "{key}"
+            );
+        }
+    }
+
+    #[test]
+    fn keyspace_without_hash_tags_ignores_braces() {
+        let key = b"order/{7}";
+        assert_eq!(Sharding::by_key(251).shard_of(key), shard_of(key, 251));
+        assert_ne!(shard_of(key, 251), shard_of(b"7", 251));
+    }
+}
