@@ -35,6 +35,7 @@ pub mod peer {
 mod members;
 pub mod retry;
 pub mod routing;
+mod write_levels;
 
 /// The metadata key with which a kv.v1 call specifies the largest response that the client accepts,
 /// as a decimal number of bytes. The node returns an error instead of a larger response. The

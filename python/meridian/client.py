@@ -14,7 +14,7 @@ from .collections import Operation
 from .errors import TransactionConflict, check_all_written
 from .feeds import Follow, Scan, Watch
 from .keyspaces import ConflictPolicy, KeyspaceInfo, Mode, keyspace_settings
-from .levels import ReadLevel, WriteLevel, read_level
+from .levels import ReadLevel, WriteLevel, read_level, write_level
 from .locks import Held, Lock
 from .options import Seen
 from .parts import Conflicts, Moment, Parts, parts_of, reading
@@ -335,16 +335,26 @@ class Keyspace:
         times = arguments.millis(ttl, "a ttl"), arguments.millis(wait, "a wait", least=0)
         return Lock(self._native, arguments.data(name, "a name"), *times)
 
-    def transaction(self, *, timeout: Time = 10, operations_max: int = 128) -> Transaction:
+    def transaction(
+        self, *, timeout: Time = 10, operations_max: int = 128, level: Optional[WriteLevel] = None
+    ) -> Transaction:
         """Several keys as one: `with keyspace.transaction() as txn: …`
 
-        See `transact`, which begins anew after a conflict.
+        `level` is the number of zones that must have all of its writes. See `transact`, which begins anew after a
+        conflict.
         """
         duration_ms = arguments.millis(timeout, "a timeout")
         operations = arguments.number(operations_max, "operations_max")
-        return Transaction(_native.Transaction(self._native, operations, duration_ms))
+        return Transaction(_native.Transaction(self._native, operations, duration_ms, write_level(level)))
 
-    def transact(self, body: Callable[[Transaction], T], *, timeout: Time = 10, operations_max: int = 128) -> T:
+    def transact(
+        self,
+        body: Callable[[Transaction], T],
+        *,
+        timeout: Time = 10,
+        operations_max: int = 128,
+        level: Optional[WriteLevel] = None,
+    ) -> T:
         """Runs `body` in a transaction, and again when it met another one, so it should do nothing else.
 
         Returns what it returns.
@@ -352,7 +362,9 @@ class Keyspace:
         attempts = Attempts(timeout)
         while True:
             try:
-                with self.transaction(timeout=attempts.seconds_left, operations_max=operations_max) as txn:
+                with self.transaction(
+                    timeout=attempts.seconds_left, operations_max=operations_max, level=level
+                ) as txn:
                     result = body(txn)
                     if inspect.iscoroutine(result):
                         result.close()

@@ -105,7 +105,7 @@ impl ConsistencyLevel {
         })
     }
 
-    fn to_write_level(&self) -> PyResult<WriteLevel> {
+    pub(crate) fn to_write_level(&self) -> PyResult<WriteLevel> {
         Ok(match self.kind.as_str() {
             "zone" => WriteLevel::Zone,
             "zones" => WriteLevel::Zones(self.zones),

@@ -8,7 +8,7 @@ use pyo3::prelude::*;
 
 use crate::errors::CallError;
 use crate::keyspace::Keyspace;
-use crate::options::{KeyRangeParams, field_changes};
+use crate::options::{ConsistencyLevel, KeyRangeParams, field_changes};
 use crate::pending_call::Pending;
 use crate::results::EntryDict;
 use crate::runtime::ProcessLocal;
@@ -27,13 +27,22 @@ impl Transaction {
 #[pymethods]
 impl Transaction {
     #[new]
-    fn new(keyspace: &Keyspace, operations_max: usize, duration_ms: u64) -> PyResult<Self> {
+    fn new(
+        keyspace: &Keyspace,
+        operations_max: usize,
+        duration_ms: u64,
+        level: Option<ConsistencyLevel>,
+    ) -> PyResult<Self> {
         let options = TxnOptions {
             operations_max,
             duration_max: Duration::from_millis(duration_ms),
             ..TxnOptions::default()
         };
-        Ok(Self(ProcessLocal::new(keyspace.client()?.begin(&options))))
+        let txn = keyspace.client()?.begin(&options);
+        if let Some(level) = level {
+            txn.set_level(level.to_write_level()?);
+        }
+        Ok(Self(ProcessLocal::new(txn)))
     }
 
     fn get(&self, key: Vec<u8>) -> PyResult<Pending> {

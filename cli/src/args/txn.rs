@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use meridian_client::{OpId, TxnOptions};
+use meridian_client::{OpId, TxnOptions, WriteLevel};
 
 use crate::parse;
 
@@ -64,6 +64,9 @@ pub(crate) struct TxnArgs {
     /// Maximum time from the start of the transaction to its commit [default: 10s; 10m when interactive]
     #[arg(long, value_name = "DURATION", value_parser = parse::timeout)]
     pub(crate) max_duration: Option<Duration>,
+    /// How many zones must store all writes of the transaction before it is acknowledged: `zone`, `zones:N` or `all` [default: zone]
+    #[arg(long, value_name = "LEVEL", value_parser = parse::write_level, conflicts_with = "read_only")]
+    pub(crate) write_level: Option<WriteLevel>,
     /// Op id (idempotency key) of an earlier JSON transaction to retry, so that the transaction is applied only once
     #[arg(long, value_name = "ID", conflicts_with = "read_only")]
     pub(crate) op_id: Option<OpId>,

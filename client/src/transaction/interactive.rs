@@ -32,6 +32,7 @@ use crate::entry::{Entry, Expiry};
 use crate::error::{Error, ErrorKind};
 use crate::key_operations::copy_bytes;
 use crate::map::Fields;
+use crate::options::WriteLevel;
 use crate::reason;
 use crate::results::{Versions, parse_scan_response};
 
@@ -59,6 +60,7 @@ struct TxnShared {
 struct TxnState {
     reads: ReadSet,
     writes: WriteSet,
+    level: WriteLevel,
     /// The error that every further call returns once the transaction has ended.
     end_error: Option<Error>,
 }
@@ -377,6 +379,12 @@ impl Txn {
         }
     }
 
+    /// Sets the number of zones that must have all writes of the transaction before its commit is
+    /// acknowledged. See [`Transaction::level`](crate::Transaction::level).
+    pub fn set_level(&self, level: WriteLevel) {
+        self.state().level = level;
+    }
+
     /// Aborts the transaction and discards its buffered writes.
     pub fn abort(self) {
         self.state().end(ended_error());
@@ -391,7 +399,8 @@ impl Txn {
             then: state.writes.actions(&state.reads),
             otherwise: Vec::new(),
             op_id: None,
-        })
+        }
+        .with_level(state.level.to_wire()))
     }
 }
 

@@ -14,9 +14,10 @@ use super::options::TxnOptions;
 use super::outcome::TransactionOutcome;
 use super::ttl_change::TtlChange;
 use crate::client::{Client, wrong_result_type};
-use crate::error::Error;
+use crate::error::{Error, ErrorKind};
 use crate::key_operations::copy_bytes;
-use crate::options::Intent;
+use crate::options::{Intent, WriteLevel};
+use crate::reason;
 use crate::tokens_and_op_ids::{Context, OpId};
 
 /// A condition on one key in a [`Transaction`].
@@ -199,6 +200,7 @@ pub struct Transaction {
     adds: Vec<(Bytes, i64)>,
     op_id: Option<OpId>,
     options: TxnOptions,
+    level: WriteLevel,
 }
 
 impl Transaction {
@@ -244,6 +246,14 @@ impl Transaction {
         self
     }
 
+    /// Sets the number of zones that must have all writes of the transaction before it is acknowledged.
+    /// `LEVEL_NOT_REACHED` means that it has committed, and that fewer zones confirmed it in time.
+    #[must_use]
+    pub const fn level(mut self, level: WriteLevel) -> Self {
+        self.level = level;
+        self
+    }
+
     /// Sets the size limits of the transaction. `duration_max` and `attempts_max` are ignored.
     #[must_use]
     pub const fn options(mut self, options: TxnOptions) -> Self {
@@ -276,6 +286,7 @@ impl Transaction {
             otherwise: actions(&self.otherwise),
             op_id: self.op_id.map(OpId::to_wire),
         }
+        .with_level(self.level.to_wire())
     }
 }
 
@@ -337,9 +348,21 @@ impl Client {
         &self,
         transact: wire::Transact,
     ) -> Result<TransactionOutcome, Error> {
+        let mut actions = transact.then.iter().chain(&transact.otherwise);
+        let level = WriteLevel::from_wire(actions.find_map(wire::Action::level).as_ref());
+        let has_level = !matches!(level, WriteLevel::Zone | WriteLevel::Zones(1));
+
         let operation = Operation::Transact(transact);
         let (outcome, via) = self.operate_with_node(operation).await?;
         match outcome {
+            Outcome::Transact(response) if has_level && response.level_zones == 0 => {
+                let message = "the transaction was committed, but the node runs an earlier release and did not wait for other \
+                    zones; finish the upgrade";
+                let error = Error::new(ErrorKind::Unavailable, reason::LEVEL_NOT_REACHED, message);
+                Err(error
+                    .into_applied()
+                    .with_op_id(response.op_id.as_ref().and_then(OpId::from_wire)))
+            }
             Outcome::Transact(response) => TransactionOutcome::from_wire(response, &via),
             Outcome::Get(_)
             | Outcome::Write(_)

@@ -94,6 +94,7 @@ impl Core {
         let waiters = self.tracker.waiters.take_all().into_iter();
         let mut origins: Vec<RequestOrigin> = waiters.map(|waiter| waiter.origin).collect();
         origins.extend(self.coordinations.take_origins());
+        origins.extend(self.level_waits.take_origins());
         origins.extend(self.views.take_origins());
         origins.extend(self.take_unticketed_requests());
         for origin in origins {

@@ -334,6 +334,10 @@ pub struct InjectedBugs {
     pub split_fields_by_name: BugSwitch,
     /// A split assigns each key by its whole name instead of by its hash tag.
     pub split_ignores_tag: BugSwitch,
+    /// The write level of a transaction waits only for its anchor shard.
+    pub ack_anchor_only: BugSwitch,
+    /// The write level of a transaction does not wait for a shard to apply its prepared part.
+    pub ack_before_resolve: BugSwitch,
     /// A child waits for the final writes of the old shard with its own number instead of its parent's.
     pub ready_on_wrong_parent: BugSwitch,
     /// The bugs in follower commit, quorum reads and read leases.

@@ -43,6 +43,7 @@ use crate::time::cluster_clock::DriverClockState;
 use crate::tracker::RequestTracker;
 use crate::transactions::attempts::CoordinatedAttempts;
 use crate::transactions::views::ViewTable;
+use crate::transactions::write_level::LevelWaits;
 
 /// The deterministic state machine of a node. A node may run several cores, each of which owns
 /// different shards.
@@ -59,6 +60,7 @@ pub struct Core {
     pub(crate) members: Membership,
     pub(crate) recovery: RecoveryParticipant,
     pub(crate) coordinations: CoordinatedAttempts,
+    pub(crate) level_waits: LevelWaits,
     pub(crate) zone_reads: MultiZoneReads,
     /// The Raft snapshots that followers are fetching from this core.
     pub(crate) snapshots: SnapshotSenders,
@@ -137,6 +139,7 @@ impl Core {
             poisoned: false,
             mirrors: Mirrors::default(),
             coordinations: CoordinatedAttempts::default(),
+            level_waits: LevelWaits::default(),
             views: ViewTable::default(),
             members: Membership::new(bootstrap),
             recovery,

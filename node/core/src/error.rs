@@ -259,6 +259,17 @@ pub enum Error {
         /// that the nodes agree on, in milliseconds since the Unix epoch.
         until_ms: u64,
     },
+    /// Like `LevelNotReached`, for a transaction, which has no single dot.
+    #[error("the transaction was committed, but only {} of the {need} requested zones confirmed all of it before the deadline; \
+        replication continues", zones.len())]
+    TransactionLevelNotReached {
+        /// The zones that have all of its writes.
+        zones: Vec<ZoneId>,
+        /// The requested number of zones.
+        need: u16,
+        /// The op id, with which a retry waits again and gets the transaction's results.
+        op_id: OpId,
+    },
 }
 
 /// Formats a replica's staleness for an error message. Returns an empty string if it is unknown.
@@ -297,7 +308,9 @@ impl Error {
             Self::Stale { .. } => "STALE",
             Self::SessionLost => "SESSION_LOST",
             Self::ZonesShort { .. } => "ZONES_SHORT",
-            Self::LevelNotReached { .. } => "LEVEL_NOT_REACHED",
+            Self::LevelNotReached { .. } | Self::TransactionLevelNotReached { .. } => {
+                "LEVEL_NOT_REACHED"
+            }
             Self::LevelUnsupported { .. } => "LEVEL_UNSUPPORTED",
             Self::RateLimited { .. } => "RATE_LIMITED",
             Self::NotHomeZone { .. } => "NOT_HOME_ZONE",
@@ -318,7 +331,9 @@ impl Error {
         match self {
             Self::OutcomeUnknown { .. } | Self::Poisoned => EffectStatus::Unknown,
             Self::DeadlineExceeded { effect } => *effect,
-            Self::LevelNotReached { .. } => EffectStatus::Applied,
+            Self::LevelNotReached { .. } | Self::TransactionLevelNotReached { .. } => {
+                EffectStatus::Applied
+            }
             Self::NotLeader { .. }
             | Self::NoQuorum
             | Self::VersionMismatch { .. }
@@ -373,7 +388,7 @@ impl Error {
             // choice.
             | Self::ZonesShort { .. }
             // The write has already taken effect.
-            | Self::LevelNotReached { .. }
+            | Self::LevelNotReached { .. } | Self::TransactionLevelNotReached { .. }
             | Self::TooManySiblings { .. }
             | Self::SiblingsTooLarge { .. }
             | Self::DiskFull

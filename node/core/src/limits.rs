@@ -362,6 +362,10 @@ pub const TRANSACTION_BYTES_MAX: usize = 2 << 20;
 /// commit.
 pub const RANGE_KEYS_MAX: usize = 1000;
 
+/// Maximum number of committed transactions that wait for other zones, per core. At a round trip of 100 ms,
+/// it allows for more transactions per second than a core commits.
+pub const LEVEL_WAITS_MAX: usize = 8_192;
+
 /// Maximum duration of the prepare phase of a transaction. Bounds how long keys stay locked while
 /// the coordinator is alive.
 pub const PREPARE_MS_MAX: u64 = 1_000;

@@ -46,6 +46,7 @@ impl Core {
             self.complete_waiter(waiter, Err(error));
         }
         self.tick_coordinations();
+        self.tick_level_waits();
         self.views.tick(now, &mut self.groups, &awake);
         self.views.tick_blocked(&self.tracker);
         self.views

@@ -537,7 +537,10 @@ fn zone_count(zones: u32) -> Result<u16, ApiError> {
 impl RequestScope<'_> {
     /// Returns the number of zones that must have a write before it is acknowledged, or `None` if
     /// the local zone is enough.
-    fn required_zones(&self, level: Option<kv::WriteLevel>) -> Result<Option<u16>, ApiError> {
+    pub(super) fn required_zones(
+        &self,
+        level: Option<kv::WriteLevel>,
+    ) -> Result<Option<u16>, ApiError> {
         use kv::write_level::Kind;
         let level = level.unwrap_or_default();
         match Kind::try_from(level.kind) {

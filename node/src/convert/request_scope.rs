@@ -56,6 +56,8 @@ pub(crate) struct PreparedRequest {
 pub(crate) struct ActionKeys {
     pub(super) then: Vec<Bytes>,
     pub(super) otherwise: Vec<Bytes>,
+    /// The number of zones that the transaction's write level requires, if it has one.
+    pub(crate) level_zones: Option<u16>,
 }
 
 /// Returns the keyspace that a request names. An empty name selects `default`, and a name with

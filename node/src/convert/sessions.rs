@@ -282,7 +282,9 @@ impl ApiError {
             let (zone, nonce) = (name(&dot.zone()), dot.incarnation.nonce());
             let text = format!("{zone}.{nonce:012x}:{}", dot.counter);
             api_error.with("dot", text).with("zones", names(&zones))
-        } else if let Error::ZonesShort { zones, .. } = error {
+        } else if let Error::ZonesShort { zones, .. }
+        | Error::TransactionLevelNotReached { zones, .. } = error
+        {
             api_error.with("zones", names(&zones))
         } else if let Error::Stale {
             node: Some(node), ..

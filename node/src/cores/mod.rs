@@ -71,7 +71,7 @@ impl CoreSubmission {
 fn value_bytes(request: &Request) -> usize {
     match request {
         Request::Shard(ShardRequest::Write(write, _)) => write.content.size_bytes(),
-        Request::Shard(ShardRequest::Transact(transaction)) => transaction_size(transaction),
+        Request::Shard(ShardRequest::Transact(transaction, _)) => transaction_size(transaction),
         Request::Shard(_) | Request::Control(_) | Request::Local(_) | Request::Internal(_) => 0,
     }
 }

@@ -39,6 +39,7 @@ impl AttemptOutcome {
             error,
             Error::ZonesShort { .. }
                 | Error::LevelNotReached { .. }
+                | Error::TransactionLevelNotReached { .. }
                 | Error::DiskFull
                 | Error::Corruption { .. }
                 | Error::Poisoned

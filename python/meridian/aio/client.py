@@ -11,7 +11,7 @@ from ..arguments import AnyKey, Data, File, Time
 from ..collections import Operation
 from ..errors import TransactionConflict, check_all_written
 from ..keyspaces import ConflictPolicy, KeyspaceInfo, Mode, keyspace_settings
-from ..levels import ReadLevel, WriteLevel, read_level
+from ..levels import ReadLevel, WriteLevel, read_level, write_level
 from ..locks import Held
 from ..options import Seen
 from ..parts import Conflicts, Moment, Parts, parts_of, reading
@@ -298,23 +298,33 @@ class Keyspace:
         times = arguments.millis(ttl, "a ttl"), arguments.millis(wait, "a wait", least=0)
         return Lock(self._native, arguments.data(name, "a name"), *times)
 
-    def transaction(self, *, timeout: Time = 10, operations_max: int = 128) -> Transaction:
+    def transaction(
+        self, *, timeout: Time = 10, operations_max: int = 128, level: Optional[WriteLevel] = None
+    ) -> Transaction:
         """Several keys as one: `async with keyspace.transaction() as txn: …`
 
-        See `transact`, which begins anew after a conflict.
+        `level` is the number of zones that must have all of its writes. See `transact`, which begins anew after a
+        conflict.
         """
         duration_ms = arguments.millis(timeout, "a timeout")
         operations = arguments.number(operations_max, "operations_max")
-        return Transaction(_native.Transaction(self._native, operations, duration_ms))
+        return Transaction(_native.Transaction(self._native, operations, duration_ms, write_level(level)))
 
     async def transact(
-        self, body: Callable[[Transaction], Awaitable[T]], *, timeout: Time = 10, operations_max: int = 128
+        self,
+        body: Callable[[Transaction], Awaitable[T]],
+        *,
+        timeout: Time = 10,
+        operations_max: int = 128,
+        level: Optional[WriteLevel] = None,
     ) -> T:
         """Awaits `body` in a transaction, and again when it met another one, so it should do nothing else."""
         attempts = Attempts(timeout)
         while True:
             try:
-                async with self.transaction(timeout=attempts.seconds_left, operations_max=operations_max) as txn:
+                async with self.transaction(
+                    timeout=attempts.seconds_left, operations_max=operations_max, level=level
+                ) as txn:
                     result = await body(txn)
                 return result
             except TransactionConflict as conflict:

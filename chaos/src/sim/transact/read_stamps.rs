@@ -76,7 +76,7 @@ impl ShardLogIds {
     /// Restores the raw read stamps (tokens that validate a transaction's reads) in a client's
     /// request, by undoing their XOR with the Raft log ids.
     pub fn unmask(&self, request: &mut Request) {
-        if let Request::Shard(ShardRequest::Transact(transaction)) = request {
+        if let Request::Shard(ShardRequest::Transact(transaction, _)) = request {
             self.unmask_all(&mut transaction.compare);
         } else if let Request::Shard(ShardRequest::Read(read)) = request
             && let Query::Validate { compare, .. } = &mut read.query

@@ -202,7 +202,7 @@ fn set_keyspace_id(request: &mut Request, id: KeyspaceId) {
     match request {
         ShardRequest::Write(write, _) => write.keyspace = id,
         ShardRequest::Read(read) => read.keyspace = id,
-        ShardRequest::Transact(transaction) => transaction.keyspace = id,
+        ShardRequest::Transact(transaction, _) => transaction.keyspace = id,
         ShardRequest::LeaseAcquire(acquire) => acquire.keyspace = id,
         ShardRequest::Backup(
             BackupRequest::Started { keyspace, .. } | BackupRequest::Completed { keyspace, .. },

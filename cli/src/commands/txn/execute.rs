@@ -49,7 +49,10 @@ async fn run_and_commit(
     args: &TxnArgs,
     steps: &[ScriptStep],
 ) -> CommandResult {
-    let body = |txn: Txn| async move { execute_steps(&txn, steps).await };
+    let body = |txn: Txn| async move {
+        txn.set_level(args.write_level.unwrap_or_default());
+        execute_steps(&txn, steps).await
+    };
     let committed = Box::pin(client.txn(&args.options(), body)).await?;
     for result in &committed.value {
         output::print_step(app.out, result)?;

@@ -25,7 +25,9 @@ impl OpenTransaction {
         if args.read_only {
             Ok(Self::View(client.view().await?))
         } else {
-            Ok(Self::Txn(client.begin(&args.interactive_options())))
+            let txn = client.begin(&args.interactive_options());
+            txn.set_level(args.write_level.unwrap_or_default());
+            Ok(Self::Txn(txn))
         }
     }
 

@@ -21,7 +21,10 @@ pub(super) async fn run(app: &mut App<'_>, args: &TxnArgs, text: &str) -> Comman
     if args.max_duration.is_some() {
         app.out.hint("note: --max-duration has no effect on a JSON transaction, which is one request: use --timeout");
     }
-    let mut transaction = parse(text).map_err(Failure::Usage)?.options(args.options());
+    let mut transaction = parse(text)
+        .map_err(Failure::Usage)?
+        .options(args.options())
+        .level(args.write_level.unwrap_or_default());
     if let Some(op_id) = args.op_id {
         transaction = transaction.op_id(op_id);
     }

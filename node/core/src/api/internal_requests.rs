@@ -158,6 +158,18 @@ pub enum InternalRequest {
     /// Like `Prepare`, if the `otherwise` branch writes another number of shards, which is the second
     /// field.
     PrepareBranches(PrepareRequest, u16),
+    /// Waits until a shard has applied the parts that are prepared in it, and until `zones` zones have all
+    /// writes that it has made by then. The response is [`Response::ZonesHolding`].
+    AwaitZones {
+        /// The keyspace.
+        keyspace: KeyspaceId,
+        /// The shard.
+        shard: ShardId,
+        /// The op id of the transaction that waits.
+        op_id: OpId,
+        /// The number of zones, including the shard's own.
+        zones: u16,
+    },
 }
 
 /// A request for one page of a generation, from one replica of a mirrored shard to the other.
@@ -305,6 +317,9 @@ impl InternalRequest {
                 keyspace, shard, ..
             }
             | Self::MeasureStaleness { keyspace, shard }
+            | Self::AwaitZones {
+                keyspace, shard, ..
+            }
             | Self::ZoneKeyState {
                 keyspace, shard, ..
             }

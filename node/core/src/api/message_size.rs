@@ -102,7 +102,7 @@ pub(super) fn request_size(request: &Request) -> usize {
 fn shard_request_size(request: &ShardRequest) -> usize {
     match request {
         ShardRequest::Write(write, _) => write.key.len() + content_size(&write.content) + OVERHEAD,
-        ShardRequest::Transact(transaction) => transaction_size(transaction) + OVERHEAD,
+        ShardRequest::Transact(transaction, _) => transaction_size(transaction) + OVERHEAD,
         ShardRequest::Read(read) => query_size(&read.query),
         ShardRequest::Backup(BackupRequest::RestoreWrite(restored)) => {
             restored.effects.iter().map(effect_size).sum::<usize>() + OVERHEAD
@@ -145,6 +145,7 @@ fn internal_request_size(inner: &InternalRequest) -> usize {
         InternalRequest::ViewConfirm { pins, .. } => pins.len() * 16 + OVERHEAD,
         InternalRequest::Resolve { .. }
         | InternalRequest::QueryOutcome { .. }
+        | InternalRequest::AwaitZones { .. }
         | InternalRequest::ViewPin { .. }
         | InternalRequest::MeasureStaleness { .. }
         | InternalRequest::Read { .. }
@@ -186,6 +187,7 @@ fn response_size(response: &Response) -> usize {
         | Response::ViewOpened(_)
         | Response::ViewClosed
         | Response::Writable
+        | Response::ZonesHolding(_)
         | Response::LeaseHeld(_)
         | Response::LeaseEnded
         | Response::MirrorGeneration(_)

@@ -185,6 +185,9 @@ impl FeatureLevel {
     /// A keyspace can assign its keys to shards by their hash tags. Same level as `CATALOG_SECTIONS`.
     pub const HASH_TAGS: Self = Self::CATALOG_SECTIONS;
 
+    /// A transaction can wait until other zones have it. Same level as `CATALOG_SECTIONS`.
+    pub const TRANSACTION_LEVELS: Self = Self::CATALOG_SECTIONS;
+
     /// The newest level that this release supports.
     pub const NEWEST: Self = Self::CATALOG_SECTIONS;
 

@@ -94,6 +94,15 @@ pub(crate) enum WireRequest<'a> {
         keyspace: KeyspaceId,
         shard: ShardId,
     },
+    TransactAt {
+        transaction: Cow<'a, Transaction>,
+        zones: u16,
+    },
+    AwaitZones {
+        keyspace: KeyspaceId,
+        zones: u16,
+        since_ms: u64,
+    },
 }
 
 /// The requests of backups and restores, both to shards and to the control group.
@@ -140,7 +149,11 @@ fn encode_shard_request(request: &ShardRequest) -> WireRequest<'_> {
             }
         }
         ShardRequest::Read(read) => WireRequest::Read(Cow::Borrowed(read)),
-        ShardRequest::Transact(transaction) => WireRequest::Transact(Cow::Borrowed(transaction)),
+        ShardRequest::Transact(transaction, 1) => WireRequest::Transact(Cow::Borrowed(transaction)),
+        ShardRequest::Transact(transaction, zones) => WireRequest::TransactAt {
+            transaction: Cow::Borrowed(transaction),
+            zones: *zones,
+        },
         &ShardRequest::Lag { keyspace, shard } => WireRequest::Lag { keyspace, shard },
         &ShardRequest::WriteCheck { keyspace, shard } => {
             WireRequest::WriteCheck { keyspace, shard }
@@ -226,10 +239,20 @@ fn encode_local_request(request: LocalRequest) -> WireRequest<'static> {
         LocalRequest::ViewOpen { keyspace } => WireRequest::ViewOpen { keyspace },
         LocalRequest::ViewClose { view } => WireRequest::ViewClose { view },
         LocalRequest::Recovery(request) => WireRequest::Recovery(request),
+        LocalRequest::AwaitZones {
+            keyspace,
+            zones,
+            since_ms,
+        } => WireRequest::AwaitZones {
+            keyspace,
+            zones,
+            since_ms,
+        },
     }
 }
 
 impl From<WireRequest<'_>> for Request {
+    #[expect(clippy::too_many_lines, reason = "one arm for each variant")]
     fn from(request: WireRequest<'_>) -> Self {
         use WireRequest as Wire;
 
@@ -240,6 +263,9 @@ impl From<WireRequest<'_>> for Request {
             Wire::WriteAt { write, zones } => write_of(write, WriteKind::Zones(zones)).into(),
             Wire::Read(read) => read.into_owned().into(),
             Wire::Transact(transaction) => transaction.into_owned().into(),
+            Wire::TransactAt { transaction, zones } => {
+                ShardRequest::Transact(Box::new(transaction.into_owned()), zones).into()
+            }
             Wire::Lag { keyspace, shard } => ShardRequest::Lag { keyspace, shard }.into(),
             Wire::WriteCheck { keyspace, shard } => {
                 ShardRequest::WriteCheck { keyspace, shard }.into()
@@ -288,6 +314,16 @@ impl From<WireRequest<'_>> for Request {
             Wire::ViewOpen { keyspace } => LocalRequest::ViewOpen { keyspace }.into(),
             Wire::ViewClose { view } => LocalRequest::ViewClose { view }.into(),
             Wire::Recovery(request) => LocalRequest::Recovery(request).into(),
+            Wire::AwaitZones {
+                keyspace,
+                zones,
+                since_ms,
+            } => LocalRequest::AwaitZones {
+                keyspace,
+                zones,
+                since_ms,
+            }
+            .into(),
 
             Wire::Internal(inner) => Self::Internal(Box::new(inner.into_owned())),
             Wire::ForwardToHome(inner) => Self::from(*inner),

@@ -50,6 +50,7 @@ pub(crate) enum WireResponse<'a> {
     Surveyed(Cow<'a, CoreSurvey>),
     MembersWritten(WireReceipt<'a>, Cow<'a, [MemberResult]>),
     Writable,
+    ZonesHolding(Cow<'a, [ZoneId]>),
 }
 
 /// A [`Receipt`] without its number and its results, which have variants of their own.
@@ -119,6 +120,7 @@ impl<'a> From<&'a Response> for WireResponse<'a> {
             Response::ViewOpened(view) => Self::ViewOpened(Cow::Borrowed(view)),
             Response::ViewClosed => Self::ViewClosed,
             Response::Writable => Self::Writable,
+            Response::ZonesHolding(zones) => Self::ZonesHolding(Cow::Borrowed(zones)),
             Response::Internal(inner) => Self::Internal(Cow::Borrowed(inner)),
             Response::LeaseHeld(grant) => Self::LeaseHeld(Cow::Borrowed(grant)),
             Response::LeaseEnded => Self::LeaseEnded,
@@ -155,6 +157,7 @@ impl From<WireResponse<'_>> for Response {
             WireResponse::ViewOpened(view) => Self::ViewOpened(view.into_owned()),
             WireResponse::ViewClosed => Self::ViewClosed,
             WireResponse::Writable => Self::Writable,
+            WireResponse::ZonesHolding(zones) => Self::ZonesHolding(zones.into_owned()),
             WireResponse::Internal(inner) => Self::Internal(Box::new(inner.into_owned())),
             WireResponse::LeaseHeld(grant) => Self::LeaseHeld(grant.into_owned()),
             WireResponse::LeaseEnded => Self::LeaseEnded,

@@ -4,17 +4,19 @@
 use std::collections::BTreeSet;
 use std::ops::Bound;
 
-use meridian_causal::ZoneId;
+use meridian_causal::{OpId, ZoneId};
 
 use super::zone_progress::ZoneReplicationProgress;
 use crate::api::request::Response;
 use crate::api::request_origin::RequestOrigin;
+use crate::consensus::access_preconditions::AccessKind;
+use crate::error::Error;
 use crate::ids::{GroupId, RequestId};
 use crate::limits::CROSS_ZONE_MARGIN_MS;
 use crate::node_context::NodeContext;
 use crate::time::MS;
 use crate::tracker::RequestTracker;
-use crate::tracker::wait_reason::{WaitReason, ZoneAckWait};
+use crate::tracker::wait_reason::{ShardWrites, WaitReason, ZoneAckWait};
 use crate::tracker::waiters::Waiter;
 
 /// The committed writes of a group that wait for other zones.
@@ -62,15 +64,71 @@ impl ZoneAckWaiters {
             index: group.shard().map_or(0, |shard| shard.meta().applied),
             zones,
             response,
+            shard_writes: None,
         };
+        self.start(progress, tracker, origin, deadline_ns, wait);
+    }
+
+    /// Responds to `request` once the prepared parts are resolved, and `zones` zones have all writes that the
+    /// shard has made by then. A read index must have been applied.
+    pub(crate) fn await_shard_writes(
+        &mut self,
+        progress: &ZoneReplicationProgress<'_>,
+        tracker: &mut RequestTracker,
+        request: &Waiter,
+        op_id: OpId,
+        zones: u16,
+    ) {
+        let (group, origin) = (progress.group, request.origin);
+        let Some(shard) = group.shard().filter(|_| group.is_leader()) else {
+            return tracker.respond(origin, Err(Error::NotLeader { leader: None }));
+        };
+        if let Err(error) = group.check_preconditions(progress.node, AccessKind::LinearizableRead) {
+            return tracker.respond(origin, Err(error));
+        }
+        // The transaction's part may have been on a disk that is lost.
+        if op_id.stamp_ms < shard.meta().ops_lost_before_ms {
+            return tracker.respond(origin, Err(Error::OutcomeUnknown { op_id }));
+        }
+
+        let is_ignored = progress
+            .node
+            .config
+            .injected_bugs
+            .ack_before_resolve
+            .is_on();
+        let prepared = shard.locks().prepared().iter();
+        let writers = prepared.filter(|(_, part)| !part.writes.is_empty() && !is_ignored);
+        let mut wait = ZoneAckWait {
+            group: group.id,
+            index: shard.meta().applied,
+            zones,
+            response: Response::ZonesHolding(Vec::new()),
+            shard_writes: Some((
+                op_id,
+                ShardWrites::Prepared(writers.map(|(id, _)| *id).collect()),
+            )),
+        };
+        progress.note_resolved_parts(&mut wait);
+        self.start(progress, tracker, origin, request.deadline_ns, wait);
+    }
+
+    fn start(
+        &mut self,
+        progress: &ZoneReplicationProgress<'_>,
+        tracker: &mut RequestTracker,
+        origin: RequestOrigin,
+        deadline_ns: u64,
+        wait: ZoneAckWait,
+    ) {
         if let Some(holders) = progress.holders_if_enough(&wait) {
             tracker.respond(origin, Ok(with_holders(wait.response, holders)));
             return;
         }
         // A client that requested a write level must learn before its deadline which zones were
         // reached. Any other request may wait for all of its remaining time.
-        let deadline_ns = if zones > 1 {
-            response_deadline_ns(progress.node, group.id, origin, deadline_ns)
+        let deadline_ns = if wait.zones > 1 {
+            response_deadline_ns(progress.node, wait.group, origin, deadline_ns)
         } else {
             deadline_ns
         };
@@ -101,11 +159,15 @@ impl ZoneAckWaiters {
         let mut last = RequestId(0);
         while let Some(ticket) = next_ticket(&self.tickets, last) {
             last = ticket;
-            let reason = tracker.waiters.get(ticket).map(|waiter| &waiter.reason);
+            let reason = tracker
+                .waiters
+                .get_mut(ticket)
+                .map(|waiter| &mut waiter.reason);
             let Some(WaitReason::ZoneAcks(wait)) = reason else {
                 self.tickets.remove(&ticket);
                 continue;
             };
+            progress.note_resolved_parts(wait);
             if let Some(holders) = progress.holders_if_enough(wait) {
                 self.tickets.remove(&ticket);
                 if let Some(waiter) = tracker.waiters.take(ticket)
@@ -113,7 +175,7 @@ impl ZoneAckWaiters {
                 {
                     tracker.respond(waiter.origin, Ok(with_holders(wait.response, holders)));
                 }
-            } else if progress.group.is_ack_all_enforced() {
+            } else if progress.group.is_ack_all_enforced() && wait.shard_writes.is_none() {
                 // Every later write also waits for all zones, so none of them can be ready.
                 break;
             }
@@ -129,7 +191,7 @@ fn next_ticket(tickets: &BTreeSet<RequestId>, last: RequestId) -> Option<Request
 
 /// Returns the latest time at which to respond to a write that waits for other zones, so that the
 /// response arrives before the sender times out.
-fn response_deadline_ns(
+pub(crate) fn response_deadline_ns(
     node: &NodeContext,
     group: GroupId,
     origin: RequestOrigin,
@@ -155,6 +217,8 @@ pub(crate) fn with_holders(mut response: Response, holders: (Vec<ZoneId>, bool))
         (receipt.zones, receipt.degraded) = holders;
     } else if let Response::Transacted(transacted) = &mut response {
         (transacted.zones, transacted.degraded) = holders;
+    } else if let Response::ZonesHolding(zones) = &mut response {
+        *zones = holders.0;
     }
     response
 }

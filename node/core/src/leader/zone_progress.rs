@@ -3,7 +3,7 @@
 //! A group that spans zones takes this from Raft. Any other group takes it from the version vectors
 //! that replication has received.
 
-use meridian_causal::ZoneId;
+use meridian_causal::{VersionVector, ZoneId};
 
 use crate::api::catch_up::{CatchUp, CatchUpMethod, CatchUpTarget};
 use crate::api::request::{Response, ZoneLag};
@@ -14,8 +14,9 @@ use crate::limits::CATCH_UP_LAG_MS_MIN;
 use crate::node_context::NodeContext;
 use crate::replication::Replicator;
 use crate::shard::Shard;
+use crate::shard::replication::ALL_WRITES;
 use crate::shard::replication::backlog::{Backlog, BacklogAccuracy, BacklogReader};
-use crate::tracker::wait_reason::ZoneAckWait;
+use crate::tracker::wait_reason::{ShardWrites, ZoneAckWait};
 
 /// Read-only access to the zones that hold a group's writes, and to the lag of the other zones.
 pub(crate) struct ZoneReplicationProgress<'a> {
@@ -57,8 +58,34 @@ impl<'a> ZoneReplicationProgress<'a> {
         Some((zones, !self.group.degraded_zones().is_empty()))
     }
 
+    /// Determines the writes that `wait` is for, once the prepared parts that it lists are resolved.
+    pub(super) fn note_resolved_parts(&self, wait: &mut ZoneAckWait) {
+        let Some((shard, (_, writes))) = self.group.shard().zip(wait.shard_writes.as_mut()) else {
+            return;
+        };
+        let is_prepared = |id| shard.locks().prepared().contains_key(id);
+        if !matches!(&*writes, ShardWrites::Prepared(ids) if !ids.iter().any(is_prepared)) {
+            return;
+        }
+
+        // After an alter or a rollback, this zone's writes have other incarnations than its current one.
+        let is_remote = |zone| {
+            let mut others =
+                replication_peers::other_zone_groups(&self.node.catalog, self.group.id);
+            others.any(|other| other.id.zone == zone)
+        };
+        let received = shard.meta().received.iter();
+        let own =
+            received.filter(|(writer, counter)| !is_remote(writer.zone()) && *counter < ALL_WRITES);
+        *writes = ShardWrites::Applied(own.collect());
+        wait.index = shard.meta().applied;
+    }
+
     /// Returns the zones that are known to hold a write durably.
     fn zones_holding(&self, wait: &ZoneAckWait) -> Vec<ZoneId> {
+        if let Some((_, ShardWrites::Prepared(_))) = wait.shard_writes {
+            return Vec::new();
+        }
         if self.group.id.spans_zones() {
             let holders = self
                 .group
@@ -67,13 +94,18 @@ impl<'a> ZoneReplicationProgress<'a> {
             return holders.unwrap_or_default();
         }
         let mut zones = vec![self.group.id.zone];
-        if let Response::Written(receipt) = &wait.response
-            && wait.zones > 1
-        {
+        let has_writes = |known: &VersionVector| {
+            if let Some((_, ShardWrites::Applied(writes))) = &wait.shard_writes {
+                return known.includes(writes);
+            }
+            matches!(&wait.response, Response::Written(receipt) if known.covers(receipt.dot))
+        };
+        if wait.zones > 1 || wait.shard_writes.is_some() {
             let others = replication_peers::other_zone_groups(&self.node.catalog, self.group.id)
                 .filter(|other| {
-                    let known = self.replication.known_vector(other.incarnation);
-                    known.is_some_and(|known| known.covers(receipt.dot))
+                    self.replication
+                        .known_vector(other.incarnation)
+                        .is_some_and(has_writes)
                 });
             zones.extend(others.map(|other| other.id.zone));
             zones.sort();

@@ -77,7 +77,7 @@ impl<'a> NeededValues<'a> {
             && needs_value(&write.intent, &write.content)
         {
             vec![Self::for_write(&write.key, &write.intent)]
-        } else if let Request::Shard(ShardRequest::Transact(transaction)) = request {
+        } else if let Request::Shard(ShardRequest::Transact(transaction, _)) = request {
             // Redis' DEL has this shape. The key is read only if it has no value, so damage must
             // not prevent the delete.
             let otherwise = match (&*transaction.compare, &*transaction.otherwise) {

@@ -191,6 +191,7 @@ impl Core {
             | InternalRequest::PrepareBranches(..)
             | InternalRequest::Resolve { .. }
             | InternalRequest::QueryOutcome { .. }
+            | InternalRequest::AwaitZones { .. }
             | InternalRequest::ViewPin { .. }
             | InternalRequest::ViewConfirm { .. }
             | InternalRequest::ViewDrop { .. }
@@ -232,6 +233,9 @@ impl Core {
                 });
             }
             InternalRequest::QueryOutcome { id, .. } => WaitReason::TxnInquiry(group_id, id),
+            InternalRequest::AwaitZones { op_id, zones, .. } => {
+                WaitReason::ShardLevel(group_id, op_id, zones)
+            }
             InternalRequest::MeasureStaleness { .. } => WaitReason::StalenessProbe(group_id),
             InternalRequest::ViewPin { id, .. } => {
                 return self.views.pin_or_wait(
@@ -315,6 +319,7 @@ impl Core {
             | WaitReason::Control
             | WaitReason::Forwarded(_)
             | WaitReason::TxnInquiry(..)
+            | WaitReason::ShardLevel(..)
             | WaitReason::ViewConfirm(..)
             | WaitReason::ViewPin(..)
             | WaitReason::MirrorCut
@@ -356,6 +361,8 @@ impl Core {
                     decisions.handle_resolve_response(proposer, node, tracker, id, shard, &result);
                 });
             }
+            InternalWait::LevelCommit(commit) => self.handle_level_commit(*commit, result),
+            InternalWait::ShardLevel { id, shard } => self.handle_shard_level(id, shard, result),
             InternalWait::Inquiry { group, id } => {
                 self.with_proposer(group, |proposer, _, _| {
                     handle_inquiry_response(proposer, id, &result);

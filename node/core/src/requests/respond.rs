@@ -66,6 +66,9 @@ impl Core {
                         .into(),
                 )
             }
+            WaitReason::ShardLevel(_, op_id, zones) => {
+                return replica.await_zones(&self.node, &mut self.tracker, &waiter, op_id, zones);
+            }
             WaitReason::ViewConfirm(_, term)
                 if replica.group.is_leader() && replica.group.term() == term =>
             {

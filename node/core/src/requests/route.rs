@@ -98,6 +98,13 @@ impl Core {
                 self.send_all_internal(view.drop_calls().collect());
                 Response::ViewClosed
             }
+            LocalRequest::AwaitZones {
+                keyspace,
+                zones,
+                since_ms,
+            } => {
+                return self.await_zones_in_all_shards(from, keyspace, zones, since_ms);
+            }
             LocalRequest::Recovery(request) => {
                 return self.recovery.requests.push((from, *request));
             }
@@ -256,7 +263,10 @@ impl Core {
                 });
             }
             ShardRequest::Read(read) => self.read_at_leader(&routed, read),
-            ShardRequest::Transact(transaction) => self.handle_transaction(routed, *transaction),
+            ShardRequest::Transact(transaction, 1) => self.handle_transaction(routed, *transaction),
+            ShardRequest::Transact(transaction, zones) => {
+                self.handle_transaction_with_level(routed, *transaction, zones)
+            }
             ShardRequest::Lag { .. } => self.with_group(id, |replica, node, tracker| {
                 let lag = replica.zone_progress(node).lag();
                 tracker.respond(routed.origin, lag.map(Response::Lag));

@@ -9,8 +9,9 @@
 //! (`consensus::multi_zone::ack_all`).
 //!
 //! If the deadline passes or leadership is lost, the write stays committed and the response is
-//! `LEVEL_NOT_REACHED`. A transaction has no single dot (write id) to report, so its response is
-//! `OUTCOME_UNKNOWN`. A retry with its op id (idempotency key) waits for the same decision again.
+//! `LEVEL_NOT_REACHED`. A transaction that waits for `ack = all` gets `OUTCOME_UNKNOWN`, and a retry
+//! with its op id waits for the same decision again. `transactions::write_level` has the write levels of
+//! transactions.
 //!
 //! Outcomes first pass the view barrier, which delays responses while a snapshot of several shards
 //! (a view) is being opened. A view therefore never exposes a write that an older view still
@@ -151,7 +152,11 @@ pub(super) fn propose_write_with_level(
 
 /// Checks that the keyspace lets a write wait until `zones` zones store it and, for a Raft group
 /// that spans zones, that enough zones are reachable.
-fn check_write_level(group: &Group, node: &NodeContext, zones: u16) -> Result<(), Error> {
+pub(crate) fn check_write_level(
+    group: &Group,
+    node: &NodeContext,
+    zones: u16,
+) -> Result<(), Error> {
     let keyspace = node.catalog.keyspaces.get(&group.id.keyspace);
     let policy = &keyspace.ok_or(Error::KeyspaceNotFound)?.policy;
     if policy.mode == Mode::Snapshot && zones > 1 {

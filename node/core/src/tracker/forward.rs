@@ -313,7 +313,7 @@ fn no_response_error(request: &Request) -> Error {
     match request {
         Request::Shard(request) => match request {
             ShardRequest::Write(write, _) => unknown(write.op_id),
-            ShardRequest::Transact(transaction) => unknown(transaction.op_id),
+            ShardRequest::Transact(transaction, _) => unknown(transaction.op_id),
             ShardRequest::LeaseAcquire(acquire) => unknown(acquire.op_id),
             ShardRequest::LeaseEnd { .. }
             | ShardRequest::Backup(_)

@@ -1,11 +1,12 @@
 //! Defines every event that a request, or the core itself, can wait for.
 
 use bytes::Bytes;
-use meridian_causal::{Dot, OpId, ZoneId};
+use meridian_causal::{Dot, OpId, VersionVector, ZoneId};
 
 use crate::api::alter_handover::HandoverRequest;
 use crate::api::lease::{LeaseAcquire, LeaseRef};
 use crate::api::request::{Read, Response};
+use crate::api::request_origin::RequestOrigin;
 use crate::api::transaction::ActionResult;
 use crate::api::transaction::TransactionId;
 use crate::error::{EffectStatus, Error};
@@ -32,6 +33,9 @@ pub(crate) enum WaitReason {
     /// Waits for a Raft read index of the shard that coordinates a transaction, to report to a
     /// participant whether the transaction committed.
     TxnInquiry(GroupId, TransactionId),
+    /// A read index of a shard that a transaction has written, after which the shard waits for this
+    /// number of zones.
+    ShardLevel(GroupId, OpId, u16),
     /// Waits for a Raft read index that confirms that this node has led the group continuously, in
     /// the given term, since it took its snapshot for a view (a keyspace-wide read snapshot).
     ViewConfirm(GroupId, u64),
@@ -64,6 +68,7 @@ impl WaitReason {
             | Self::Read(id, _)
             | Self::StalenessProbe(id)
             | Self::TxnInquiry(id, _)
+            | Self::ShardLevel(id, ..)
             | Self::ViewConfirm(id, _)
             | Self::ViewPin(id, _)
             | Self::LeaseAcquire(id, _)
@@ -111,6 +116,10 @@ pub(crate) enum InternalWait {
     /// The coordinating shard's answer to whether a transaction that is prepared in `group` has
     /// committed.
     Inquiry { group: GroupId, id: TransactionId },
+    /// The commit of a transaction with a write level.
+    LevelCommit(Box<LevelCommit>),
+    /// The zones that have the writes of `shard`, for the wait `id` of `transactions::write_level`.
+    ShardLevel { id: u64, shard: ShardId },
     /// A shard leader's response to the request to take its snapshot for a view (a keyspace-wide
     /// read snapshot).
     ViewPin(ViewPinTarget),
@@ -130,6 +139,20 @@ pub(crate) enum InternalWait {
         keyspace: KeyspaceId,
         call: MirrorCall,
     },
+}
+
+/// A transaction that must wait for other zones once it has committed.
+#[derive(Clone, Debug)]
+pub(crate) struct LevelCommit {
+    pub(crate) origin: RequestOrigin,
+    pub(crate) deadline_ns: u64,
+    pub(crate) anchor: GroupId,
+    pub(crate) op_id: OpId,
+    pub(crate) zones: u16,
+    /// The shards that the `then` branch writes.
+    pub(crate) then: Vec<ShardId>,
+    /// The shards that the `otherwise` branch writes.
+    pub(crate) otherwise: Vec<ShardId>,
 }
 
 /// The shard replica that was asked to take (pin) its snapshot for a view, a read snapshot of the
@@ -172,6 +195,17 @@ pub(crate) struct ZoneAckWait {
     pub(crate) zones: u16,
     /// The response to send once enough zones have the write.
     pub(crate) response: Response,
+    /// Set if the wait is for all writes of the shard, on behalf of the transaction with this op id.
+    pub(crate) shard_writes: Option<(OpId, ShardWrites)>,
+}
+
+/// The writes of a shard for which a transaction's write level waits.
+#[derive(Clone, Debug)]
+pub(crate) enum ShardWrites {
+    /// These prepared parts have no dots yet.
+    Prepared(Vec<TransactionId>),
+    /// A zone has the writes once its version vector includes this one.
+    Applied(VersionVector),
 }
 
 impl ZoneAckWait {
@@ -192,6 +226,9 @@ impl ZoneAckWait {
 
     /// Returns the error for a write that had to reach `need` zones, but reached only `zones`.
     pub(crate) fn not_reached_error(&self, zones: Vec<ZoneId>, need: u16) -> Error {
+        if let Some((op_id, _)) = self.shard_writes {
+            return Error::TransactionLevelNotReached { zones, need, op_id };
+        }
         if let Response::Written(receipt) = &self.response {
             return Error::LevelNotReached {
                 dot: receipt.dot,

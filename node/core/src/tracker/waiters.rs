@@ -141,6 +141,10 @@ impl WaiterTable {
         RequestId(self.last_ticket)
     }
 
+    pub(crate) fn get_mut(&mut self, ticket: RequestId) -> Option<&mut Waiter> {
+        self.by_ticket.get_mut(&ticket)
+    }
+
     pub(crate) fn get(&self, ticket: RequestId) -> Option<&Waiter> {
         self.by_ticket.get(&ticket)
     }
@@ -250,12 +254,14 @@ impl WaitReason {
             | Self::LeaseRenew(..)
             | Self::LeaseCheck(_)
             | Self::TxnInquiry(..)
+            | Self::ShardLevel(..)
             | Self::ViewConfirm(..)
             | Self::ViewPin(..)
             | Self::Internal(
                 InternalWait::Vote { .. }
                 | InternalWait::DecisionAck { .. }
                 | InternalWait::Inquiry { .. }
+                | InternalWait::ShardLevel { .. }
                 | InternalWait::ViewPin(_)
                 | InternalWait::ViewConfirm { .. }
                 | InternalWait::StalenessProbe(_)
@@ -264,6 +270,9 @@ impl WaitReason {
                 | InternalWait::Mirror { .. },
             ) => Error::DeadlineExceeded {
                 effect: EffectStatus::None,
+            },
+            Self::Internal(InternalWait::LevelCommit(commit)) => Error::OutcomeUnknown {
+                op_id: commit.op_id,
             },
             Self::MirrorCut => crate::tracker::wait_reason::MIRROR_TIMEOUT_ERROR,
             // The operation may already be in the log.

@@ -25,7 +25,7 @@ impl NodeContext {
                 request,
                 Request::Shard(
                     ShardRequest::Write(_, WriteKind::Plain | WriteKind::Zones(..=2))
-                        | ShardRequest::Transact(_)
+                        | ShardRequest::Transact(_, ..=2)
                 )
             ) || request.as_read().is_some_and(Read::has_fast_path))
     }

@@ -10,3 +10,4 @@ mod coordinator;
 mod recovery;
 mod split;
 pub(crate) mod views;
+pub(crate) mod write_level;

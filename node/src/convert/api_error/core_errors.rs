@@ -54,7 +54,8 @@ impl ApiError {
             Error::ZonesShort { need, .. } => result.with("need", need),
             Error::LevelNotReached {
                 need, op_id, zones, ..
-            } => result
+            }
+            | Error::TransactionLevelNotReached { need, op_id, zones } => result
                 .with("need", need)
                 .with("held", zones.len())
                 .with_op_id(Some(op_id)),
@@ -116,6 +117,7 @@ pub(super) const fn grpc_code(error: &Error) -> Code {
         | Error::ViewLost => Code::Unavailable,
         Error::OutcomeUnknown { .. }
         | Error::LevelNotReached { .. }
+        | Error::TransactionLevelNotReached { .. }
         | Error::DeadlineExceeded { .. } => Code::DeadlineExceeded,
         Error::VersionMismatch { .. }
         | Error::Conflict { .. }

@@ -20,7 +20,7 @@ pub(crate) mod version_stamps;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use meridian_core::api::request::{Query, Read, ReadLevel, Request};
+use meridian_core::api::request::{Query, Read, ReadLevel, Request, ShardRequest};
 use meridian_core::api::transaction::{Transaction, TransactionAction, TransactionComparison};
 use meridian_core::catalog::users::Permission;
 use meridian_core::ids::ShardId;
@@ -53,7 +53,8 @@ impl RequestScope<'_> {
             return Err(ApiError::invalid("INVALID_ARGUMENT", message));
         }
         check_size(operations, clauses::transaction_size(&transact))?;
-        let op_id = self.resolve_op_id(transact.op_id, new_id)?;
+        let op_id = self.resolve_op_id(transact.op_id.clone(), new_id)?;
+        let zones = self.transaction_zones(&transact)?;
         let transaction = Transaction {
             keyspace: self.keyspace.id,
             op_id,
@@ -68,14 +69,22 @@ impl RequestScope<'_> {
         Ok(PreparedRequest {
             authorized,
             shard: transaction.anchor(|key| self.shard_of(key)),
-            action_keys: Some(Box::new(action_keys(&transaction))),
+            action_keys: Some(Box::new(action_keys(&transaction, zones))),
             member_ops: Vec::new(),
-            request: Request::from(transaction),
+            request: ShardRequest::Transact(Box::new(transaction), zones.unwrap_or(1)).into(),
             key: Bytes::new(),
             session: Bytes::new(),
             level: ReadLevel::Linearizable,
             all_versions: false,
             op_id: Some(op_id),
+        })
+    }
+
+    /// Returns the number of zones that the highest level of the transaction's writes requires.
+    fn transaction_zones(&self, transact: &kv::Transact) -> Result<Option<u16>, ApiError> {
+        let mut actions = transact.then.iter().chain(&transact.otherwise);
+        actions.try_fold(None, |highest, action| {
+            Ok(highest.max(self.required_zones(action.level())?))
         })
     }
 
@@ -203,11 +212,12 @@ fn check_size(operations: usize, bytes: usize) -> Result<(), ApiError> {
     Ok(())
 }
 
-fn action_keys(transaction: &Transaction) -> ActionKeys {
+fn action_keys(transaction: &Transaction, level_zones: Option<u16>) -> ActionKeys {
     let keys =
         |actions: &[TransactionAction]| actions.iter().map(|action| action.key().clone()).collect();
     ActionKeys {
         then: keys(&transaction.then),
         otherwise: keys(&transaction.otherwise),
+        level_zones,
     }
 }

@@ -23,6 +23,7 @@ impl RequestScope<'_> {
         keys: &ActionKeys,
         meta: ResponseMeta,
     ) -> Result<kv::TransactResponse, ApiError> {
+        let level_zones = keys.level_zones.map_or(0, u32::from);
         let keys = if transacted.succeeded {
             &keys.then
         } else {
@@ -67,6 +68,7 @@ impl RequestScope<'_> {
             repeated: transacted.repeated,
             served_by: meta.served_by,
             stamp_ms: meta.stamp_ms,
+            level_zones,
         })
     }
 

@@ -93,7 +93,7 @@ fn then(actions: Vec<kv::Action>) -> kv::Transact {
 
 fn transaction(wire: kv::Transact) -> Result<Transaction, ApiError> {
     let prepared = with_scope(|scope| scope.prepare_transaction(wire, || 6))?;
-    let Request::Shard(ShardRequest::Transact(transaction)) = prepared.request else {
+    let Request::Shard(ShardRequest::Transact(transaction, _)) = prepared.request else {
         panic!("another request")
     };
     Ok(*transaction)
@@ -171,7 +171,7 @@ fn transaction_converts_with_all_comparisons_and_actions() {
 #[test]
 fn shard_of_the_first_write_is_the_anchor() {
     let anchor = |wire| with_scope(|scope| scope.prepare_transaction(wire, || 6).unwrap().shard);
-    let shard_for = |text: &str| with_scope(|scope| scope.keyspace.shard_of(text.as_bytes()));
+    let shard_for = |text: &str| with_scope(|scope| scope.shard_of(text.as_bytes()));
     for name in ["a", "b", "c", "d", "e"] {
         let wire = then(vec![get("elsewhere"), action(put(name)), action(put("z"))]);
         assert_eq!(anchor(wire), shard_for(name));
@@ -226,7 +226,7 @@ fn decode_stamps(issuer: &Catalog, receiver: &Catalog) -> (KeyChangeIndex, u128)
             .unwrap()
             .with_permissions(Permissions::all())
     };
-    let shard = scope(receiver).keyspace.shard_of(b"a");
+    let shard = scope(receiver).shard_of(b"a");
     let log = scope(issuer).log_incarnation(shard);
     let wire = [
         kv::compare::Compare::Unchanged(kv::Unchanged {
@@ -394,7 +394,7 @@ fn validation_is_split_by_shard() {
         compare: keys.map(|name| unchanged(name, &[0])).into(),
     };
     let parts = with_scope(|scope| scope.split_validation(validate)).unwrap();
-    let shard_of = |key: &Bytes| with_scope(|scope| scope.keyspace.shard_of(key));
+    let shard_of = |key: &Bytes| with_scope(|scope| scope.shard_of(key));
     let mut seen = 0;
     for part in &parts {
         seen += part.compare.len();
@@ -412,6 +412,7 @@ fn validation_is_split_by_shard() {
 
 fn response_for(transacted: &TransactionResult) -> kv::TransactResponse {
     let keys = ActionKeys {
+        level_zones: None,
         then: vec![key("a"), key("b"), key("c")],
         otherwise: vec![key("d")],
     };
@@ -463,6 +464,7 @@ fn each_action_of_the_executed_list_gets_its_result() {
 #[test]
 fn transaction_with_omitted_read_results_fails_and_reports_whether_it_wrote() {
     let keys = ActionKeys {
+        level_zones: None,
         then: vec![key("a"), key("b")],
         otherwise: Vec::new(),
     };

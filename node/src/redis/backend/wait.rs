@@ -3,12 +3,13 @@
 //!
 //! A single write is resent with the same op id (idempotency key) and a write level that requires
 //! the requested number of zones. It takes effect only once, and the response arrives when enough
-//! zones have it. Transactions have no write level, so after a transaction `WAIT` counts the zones
-//! that have all writes of the keyspace.
+//! zones have it. After a transaction, `WAIT` waits for all writes that the local zone has acknowledged in the keyspace.
 
 use std::time::{Duration, Instant};
 
 use az::SaturatingAs;
+use meridian_core::catalog::feature_level::FeatureLevel;
+use meridian_core::error::Error;
 use meridian_proto::kv::v1 as kv;
 
 use super::{KeyspaceClient, OpResult};
@@ -27,10 +28,38 @@ pub(in crate::redis) enum LastWrite {
     /// A single write that `WAIT` can resend without applying it twice. It is stored with its op id
     /// (idempotency key) and without its value.
     Operation(Box<ShardOp>),
-    Untracked,
+    /// A transaction, or another command with several writes.
+    Several {
+        /// The op id timestamp of the first such command that no `WAIT` has confirmed.
+        since_ms: u64,
+        is_confirmed: bool,
+    },
 }
 
 impl LastWrite {
+    pub(in crate::redis) const fn several(since_ms: u64) -> Self {
+        Self::Several {
+            since_ms,
+            is_confirmed: false,
+        }
+    }
+
+    /// Records a later write. It does not replace a transaction that no `WAIT` has confirmed, because the
+    /// wait for that covers both.
+    pub(in crate::redis) fn record(last: &mut Option<Self>, write: Option<Self>) {
+        if write.is_some()
+            && !matches!(
+                last,
+                Some(Self::Several {
+                    is_confirmed: false,
+                    ..
+                })
+            )
+        {
+            *last = write;
+        }
+    }
+
     /// Returns the write that `op` performed according to `result`, or `None` if it wrote nothing.
     pub(in crate::redis) fn from_result(op: &ShardOp, result: &OpResult) -> Option<Self> {
         match result {
@@ -40,7 +69,9 @@ impl LastWrite {
                     op.with_op_id(op_id).without_value(),
                 )))
             }
-            Ok(WireResponse::Transact(done)) if done.succeeded => Some(Self::Untracked),
+            Ok(WireResponse::Transact(done)) if done.succeeded => {
+                Some(Self::several(done.op_id.as_ref()?.stamp_ms))
+            }
             Ok(WireResponse::Get(_) | WireResponse::Transact(_) | WireResponse::Validate(_))
             | Err(_) => None,
         }
@@ -62,7 +93,7 @@ impl KeyspaceClient<'_> {
     /// and returns the number of other zones that have it.
     pub(in crate::redis) async fn wait(
         &self,
-        last_write: Option<&LastWrite>,
+        last_write: Option<&mut LastWrite>,
         min_zones: usize,
         timeout: Duration,
     ) -> Result<Reply, Reply> {
@@ -72,7 +103,16 @@ impl KeyspaceClient<'_> {
         let reached = match last_write {
             None => other_zones,
             Some(LastWrite::Operation(op)) => self.wait_for_write(op, min_zones, timeout).await?,
-            Some(LastWrite::Untracked) => self.wait_for_zero_lag(min_zones, timeout).await,
+            Some(LastWrite::Several {
+                since_ms,
+                is_confirmed,
+            }) => {
+                let reached = self
+                    .wait_for_all_writes(*since_ms, min_zones, timeout)
+                    .await?;
+                *is_confirmed = reached >= min_zones.max(1);
+                reached
+            }
         };
         Ok(Reply::Number(reached.saturating_as::<i64>()))
     }
@@ -121,6 +161,39 @@ impl KeyspaceClient<'_> {
             // promotion.
             "LEVEL_UNSUPPORTED" | "VERSION_MISMATCH" => Ok(0),
             _ => Err(errors::from_service(&error)),
+        }
+    }
+
+    async fn wait_for_all_writes(
+        &self,
+        since_ms: u64,
+        min_zones: usize,
+        timeout: Duration,
+    ) -> Result<usize, Reply> {
+        if !self.has_feature_level(FeatureLevel::TRANSACTION_LEVELS) {
+            return Ok(self.wait_for_zero_lag(min_zones, timeout).await);
+        }
+
+        let (zones, deadline) = ((min_zones + 1).saturating_as(), Instant::now() + timeout);
+        loop {
+            let time_left = deadline.saturating_duration_since(Instant::now());
+            match self
+                .service
+                .await_zones(self.keyspace, zones, since_ms, time_left)
+                .await
+            {
+                Ok(zones) => return Ok(zones.saturating_sub(1)),
+                // An alter may be replacing the keyspace.
+                Err(Error::OutcomeUnknown { .. }) if !time_left.is_zero() => {
+                    tokio::time::sleep(LAG_POLL_INTERVAL).await;
+                }
+                Err(Error::OutcomeUnknown { .. } | Error::LevelUnsupported { .. }) => return Ok(0),
+                Err(error) => {
+                    return Err(errors::from_service(
+                        &crate::convert::ApiError::from_core(error).into_wire(),
+                    ));
+                }
+            }
         }
     }
 

@@ -21,7 +21,6 @@ use crate::limits::{
     KEY_WAIT_LEADER_INTERVAL, REDIS_POP_OUTAGE_MAX, REDIS_POP_RECHECK_INTERVAL,
     REDIS_POP_RETRY_DELAY,
 };
-use crate::redis::backend::wait::LastWrite;
 use crate::redis::commands::failure_reply;
 use crate::redis::protocol::errors;
 use crate::redis::protocol::reply::Reply;
@@ -81,7 +80,7 @@ impl RedisSession {
         let Some(key) = found else {
             return Ok(None);
         };
-        self.last_write = Some(LastWrite::Untracked);
+        self.record_writes();
         let must_queue = self
             .frontend
             .hot_keys

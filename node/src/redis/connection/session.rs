@@ -106,6 +106,12 @@ impl RedisSession {
         )
     }
 
+    /// Records a transaction, or another command with several writes, for `WAIT`.
+    pub(in crate::redis) fn record_writes(&mut self) {
+        let stamp_ms = self.frontend.service.calls.shared.clock.stamp_ms();
+        LastWrite::record(&mut self.last_write, Some(LastWrite::several(stamp_ms)));
+    }
+
     pub(in crate::redis) fn send_reply(&self, reply: &Reply) {
         self.replies.push(reply, self.protocol);
     }
@@ -177,7 +183,7 @@ impl RedisSession {
             let Some(((op, format), name)) = pending.next() else {
                 return;
             };
-            last_write = LastWrite::from_result(op, &result).or(last_write.take());
+            LastWrite::record(&mut last_write, LastWrite::from_result(op, &result));
             let reply = format.to_reply(result);
             if let Reply::Bulk(value) = &reply {
                 bytes += value.len();
@@ -187,7 +193,7 @@ impl RedisSession {
         self.backend().execute_each(&batch.ops, on_result).await;
         let reads = batch.ops.iter().filter(|op| !op.is_write()).count();
         self.average_value_bytes = bytes.checked_div(reads).unwrap_or(self.average_value_bytes);
-        self.last_write = last_write.or(self.last_write.take());
+        LastWrite::record(&mut self.last_write, last_write);
     }
 
     /// Executes `command` by its general implementation. `fallback` is the same command as a single
@@ -312,7 +318,7 @@ impl RedisSession {
             parse_member_command(name, CommandArgs(&args), 0)?
             && let Some(op) = ops.pop_if(|op| range_removal::is_range_removal(op))
         {
-            self.last_write = Some(LastWrite::Untracked);
+            self.record_writes();
             let result = Box::pin(range_removal::remove_range(
                 &self.backend(),
                 CommandArgs(&args).key(),

@@ -9,7 +9,7 @@ use super::session::RedisSession;
 use crate::limits::REDIS_KEYS_BYTES_MAX;
 use crate::redis::backend::KeyspaceClient;
 use crate::redis::backend::scan::KeyListing;
-use crate::redis::backend::wait::{self, LastWrite};
+use crate::redis::backend::wait;
 use crate::redis::commands::StandaloneCommand;
 use crate::redis::protocol::reply::{Reply, RespVersion};
 use crate::redis::protocol::{arguments, errors};
@@ -41,22 +41,26 @@ impl RedisSession {
             }
             StandaloneCommand::Flushdb => {
                 check_flush_options(args)?;
-                self.last_write = Some(LastWrite::Untracked);
+                self.record_writes();
                 return self.backend().flush().await;
             }
             StandaloneCommand::Flushall => {
                 check_flush_options(args)?;
-                self.last_write = Some(LastWrite::Untracked);
+                self.record_writes();
                 self.flush_all().await?;
             }
             StandaloneCommand::Wait => {
                 let min_zones = usize::try_from(arguments::parse_integer(arg(1))?).unwrap_or(0);
                 let timeout = wait::parse_timeout(arguments::parse_integer(arg(2))?)?;
-                let last_write = self.last_write.as_ref();
+                let mut last_write = self.last_write.take();
                 self.frontend
                     .blocked_clients
                     .fetch_add(1, Ordering::Relaxed);
-                let zones = self.backend().wait(last_write, min_zones, timeout).await;
+                let zones = self
+                    .backend()
+                    .wait(last_write.as_mut(), min_zones, timeout)
+                    .await;
+                self.last_write = last_write;
                 self.frontend
                     .blocked_clients
                     .fetch_sub(1, Ordering::Relaxed);

@@ -5,7 +5,6 @@ use bytes::Bytes;
 
 use super::read_set::{ReadSet, WatchedKeys};
 use super::steps::{QueuedTransaction, TxnStep};
-use crate::redis::backend::wait::LastWrite;
 use crate::redis::commands::MultiCommand;
 use crate::redis::connection::session::RedisSession;
 use crate::redis::protocol::reply::Reply;
@@ -79,7 +78,7 @@ impl RedisSession {
         send_messages(&backend, &outcome.published.concat()).await;
 
         if outcome.has_written {
-            self.last_write = Some(LastWrite::Untracked);
+            self.record_writes();
         }
         Ok(outcome.replies)
     }

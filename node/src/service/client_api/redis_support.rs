@@ -5,15 +5,21 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use meridian_core::api::request::{LocalRequest, Response};
 use meridian_core::catalog::{Keyspace, Mode};
+use meridian_core::error::Error;
 use meridian_core::ids::ShardId;
+use meridian_core::limits::RESPONSE_MARGIN_MS;
 use meridian_proto::kv::v1 as kv;
 
 use super::dispatch::ResponseMode;
 use super::scan::PageOptions;
 use super::transact::validation_call;
+use crate::access::Authorized;
 use crate::convert::ApiError;
 use crate::convert::request_scope::RequestScope;
+use crate::core_client::CoreCall;
+use crate::cores::RequestKind;
 use crate::limits::RESPONSE_BYTES_DEFAULT;
 use crate::service::CallContext;
 use crate::service::{KvService, ShardOp};
@@ -146,6 +152,41 @@ impl KvService {
     pub(crate) fn zone_count(&self, keyspace: &str) -> usize {
         let zones = self.with_keyspace(keyspace, |keyspace| keyspace.policy.zones.len());
         zones.unwrap_or(0)
+    }
+
+    /// Waits until `zones` zones have all writes that this zone has acknowledged since the op id timestamp
+    /// `since_ms`, or until the timeout. Returns the number of zones that have them.
+    pub(crate) async fn await_zones(
+        &self,
+        keyspace: &str,
+        zones: u16,
+        since_ms: u64,
+        timeout: Duration,
+    ) -> Result<usize, Error> {
+        let keyspace = self.with_keyspace(keyspace, |keyspace| keyspace.id);
+        let keyspace = keyspace.ok_or(Error::KeyspaceNotFound)?;
+        let call = CoreCall {
+            kind: RequestKind::Admin,
+            keyspace,
+            shard: ShardId(0),
+            request: LocalRequest::AwaitZones {
+                keyspace,
+                zones,
+                since_ms,
+            }
+            .into(),
+            // The response reveals nothing about keys.
+            authorized: Authorized::internal(),
+        };
+
+        // The shards respond that long before their deadline.
+        let timeout = timeout + Duration::from_millis(RESPONSE_MARGIN_MS);
+        let response = self.calls.call_core(self.calls.next_core(), call, timeout);
+        Ok(if let Response::ZonesHolding(zones) = response.await? {
+            zones.len()
+        } else {
+            0
+        })
     }
 
     /// Returns the number of other zones that have received all of this zone's writes, in every

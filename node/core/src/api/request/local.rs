@@ -24,4 +24,15 @@ pub enum LocalRequest {
     },
     /// A step of a recovery from the loss of a quorum. It is passed on to the node that it names.
     Recovery(Box<RecoveryRequest>),
+    /// Waits until `zones` zones have all writes that this zone has acknowledged in a keyspace. Requires
+    /// feature level `TRANSACTION_LEVELS`, which the sender checks.
+    AwaitZones {
+        /// The keyspace.
+        keyspace: KeyspaceId,
+        /// The number of zones, including this one.
+        zones: u16,
+        /// The op id timestamp of the oldest write of interest. If a shard has lost writes since, the
+        /// request fails.
+        since_ms: u64,
+    },
 }

@@ -87,7 +87,7 @@ impl Request {
     pub const fn is_write(&self) -> bool {
         matches!(
             self,
-            Self::Shard(ShardRequest::Write(..) | ShardRequest::Transact(_))
+            Self::Shard(ShardRequest::Write(..) | ShardRequest::Transact(..))
         )
     }
 
@@ -159,7 +159,7 @@ impl From<Read> for Request {
 
 impl From<Transaction> for Request {
     fn from(transaction: Transaction) -> Self {
-        Self::Shard(ShardRequest::Transact(Box::new(transaction)))
+        Self::Shard(ShardRequest::Transact(Box::new(transaction), 1))
     }
 }
 

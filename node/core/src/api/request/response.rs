@@ -33,6 +33,8 @@ pub enum Response {
     },
     /// The shard's leader would accept a put.
     Writable,
+    /// The zones that have the awaited writes.
+    ZonesHolding(Vec<ZoneId>),
     /// The keyspace was deleted.
     KeyspaceDeleted(KeyspaceId),
     /// The replication lag of each other zone.

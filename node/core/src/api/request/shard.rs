@@ -20,8 +20,9 @@ pub enum ShardRequest {
     Write(Write, WriteKind),
     /// A read.
     Read(Read),
-    /// A transaction. It is routed to the shard that decides it ([`Transaction::anchor`]).
-    Transact(Box<Transaction>),
+    /// A transaction. It is routed to the shard that decides it ([`Transaction::anchor`]). The second
+    /// field is the number of zones that must have it before it is acknowledged.
+    Transact(Box<Transaction>, u16),
     /// Returns the replication lag of the other zones behind this zone.
     Lag {
         /// The keyspace.
@@ -70,7 +71,7 @@ impl ShardRequest {
         match self {
             Self::Write(write, _) => write.keyspace,
             Self::Read(read) => read.keyspace,
-            Self::Transact(transaction) => transaction.keyspace,
+            Self::Transact(transaction, _) => transaction.keyspace,
             Self::LeaseAcquire(acquire) => acquire.keyspace,
             Self::Backup(request) => request.target_shard().0,
             Self::Lag { keyspace, .. }
@@ -86,7 +87,7 @@ impl ShardRequest {
         match self {
             Self::Write(write, _) => shard_of_key(&write.key),
             Self::Read(read) => read.query.shard(shard_of_key),
-            Self::Transact(transaction) => transaction.anchor(shard_of_key),
+            Self::Transact(transaction, _) => transaction.anchor(shard_of_key),
             Self::Lag { shard, .. } | Self::WriteCheck { shard, .. } => *shard,
             Self::LeaseAcquire(acquire) => shard_of_key(&acquire.name),
             Self::LeaseRenew { lease, .. } | Self::LeaseEnd { lease, .. } => {
@@ -105,7 +106,8 @@ impl ShardRequest {
                 ..
             }) => comparisons_level(compare),
             Self::Read(read) => read.query.required_level(),
-            Self::Transact(transaction) => transaction_level(transaction),
+            Self::Transact(_, 2..) => FeatureLevel::TRANSACTION_LEVELS,
+            Self::Transact(transaction, _) => transaction_level(transaction),
             Self::Backup(request) => request.required_level(),
             Self::WriteCheck { .. } => FeatureLevel::WRITE_CHECKS,
             Self::Lag { .. }

@@ -20,3 +20,5 @@ pub mod outbox;
 pub mod recovered_writes;
 mod rollback_quarantine;
 mod zone_fencing;
+
+pub(crate) use zone_fencing::ALL_WRITES;

@@ -20,7 +20,7 @@ const FINAL_UNKNOWN: u64 = u64::MAX;
 
 /// The version vector entry that stands for "every surviving write" of a permanently removed zone.
 /// It exceeds the number of writes that any zone makes, but is small enough not to overflow a sum.
-const ALL_WRITES: u64 = 1 << 48;
+pub(crate) const ALL_WRITES: u64 = 1 << 48;
 
 impl ShardMeta {
     /// Returns whether `zone` is fenced: it was permanently removed, and its replicated writes are
