@@ -10,7 +10,7 @@ pub(crate) const USAGE: u8 = 2;
 const OTHER: u8 = 1;
 const NOT_FOUND: u8 = 3;
 const CONFLICT: u8 = 4;
-const UNAVAILABLE: u8 = 5;
+pub(crate) const UNAVAILABLE: u8 = 5;
 const OUTCOME_UNKNOWN: u8 = 6;
 const DENIED: u8 = 7;
 /// A process that is terminated by a signal exits with this value plus the signal number.
@@ -23,7 +23,7 @@ pub(crate) enum CommandStatus {
     Success,
     /// The key does not exist.
     NotFound,
-    /// The key has several siblings.
+    /// The key has several siblings, or transactions are torn.
     Conflict,
 }
 

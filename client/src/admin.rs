@@ -12,6 +12,7 @@ use meridian_proto::admin::v1::admin_client::AdminClient;
 use meridian_proto::admin::v1::backups_client::BackupsClient;
 use meridian_proto::admin::v1::diagnostics_client::DiagnosticsClient;
 use meridian_proto::admin::v1::nodes_client::NodesClient;
+use meridian_proto::admin::v1::transactions_client::TransactionsClient;
 use meridian_proto::admin::v1::users_client::UsersClient;
 use tonic::{Request, Response, Status};
 use tonic_health::pb::HealthCheckRequest;
@@ -215,6 +216,11 @@ impl NodeAdmin {
     calls! { DiagnosticsClient:
         /// Returns the configuration, metrics and recent events of this node.
         read diagnose = diagnose: DiagnoseRequest => DiagnoseResponse;
+    }
+
+    calls! { TransactionsClient:
+        /// Lists the transactions of an `async` keyspace that the loss of a zone has left incomplete.
+        read torn_transactions = torn: TornRequest => TornResponse;
     }
 
     calls! { UsersClient:

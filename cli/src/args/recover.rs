@@ -13,6 +13,15 @@ pub(crate) enum WholeClusterCommand {
     /// Continue with the surviving nodes after the permanent loss of a quorum. Prints a plan unless --accept-data-loss is given
     #[command(after_help = examples::RECOVER)]
     Recover(RecoverArgs),
+    /// List the transactions that the loss of a zone or of its disks has left incomplete, with their surviving keys
+    #[command(
+        after_help = "Exit code 0: none is torn. 4: some are torn. 5: none was found, but the list is incomplete."
+    )]
+    Torn {
+        /// Keyspace name [default: all keyspaces]
+        #[arg(value_name = "KEYSPACE", value_parser = parse::name)]
+        name: Option<String>,
+    },
 }
 
 /// Arguments of `kv cluster recover`.

@@ -106,6 +106,9 @@ async fn dispatch(app: &mut App<'_>, command: ClusterCommand) -> CommandResult {
         ClusterCommand::WholeCluster(WholeClusterCommand::Recover(args)) => {
             Box::pin(cluster::recover::run(app, args)).await
         }
+        ClusterCommand::WholeCluster(WholeClusterCommand::Torn { name }) => {
+            Box::pin(cluster::torn_transactions::run(app, name)).await
+        }
         ClusterCommand::Upgrade(command) => cluster::upgrade::run(app, command).await,
         ClusterCommand::Debug(DebugCommand::Bundle { file }) => {
             Box::pin(debug_bundle::run(app, file)).await

@@ -61,7 +61,7 @@ pub mod store;
 pub mod time;
 mod timers;
 mod tracker;
-mod transactions;
+pub mod transactions;
 mod turn;
 
 pub use api::inputs_outputs::{Input, Outputs, TurnBatch};

@@ -366,6 +366,23 @@ pub const RANGE_KEYS_MAX: usize = 1000;
 /// it allows for more transactions per second than a core commits.
 pub const LEVEL_WAITS_MAX: usize = 8_192;
 
+/// Number of writes of multi-shard transactions that a shard logs for each incarnation, to find torn
+/// transactions after a loss. They take about 1 MB, and cover a minute at 270 such writes per second.
+pub const TRANSACTION_LOG_WRITES: u64 = 16_384;
+
+/// Size of a page of that log, which a core reads without interruption.
+pub const TRANSACTION_LOG_PAGE_BYTES: usize = 128 << 10;
+
+/// Number of logged writes per lost zone that a search for torn transactions holds in memory.
+pub const TORN_SEARCH_WRITES_MAX: u64 = 262_144;
+
+/// Number of lost incarnations that the catalog records for each shard of a keyspace, on average.
+pub const LOST_WRITERS_PER_SHARD: usize = 8;
+
+/// Time by which one shard is assumed to commit its part of a transaction later than another, at most. It
+/// matters only to a search for torn transactions whose records do not reach back far enough.
+pub const RESOLUTION_MS_MAX: u64 = 10_000;
+
 /// Maximum duration of the prepare phase of a transaction. Bounds how long keys stay locked while
 /// the coordinator is alive.
 pub const PREPARE_MS_MAX: u64 = 1_000;

@@ -9,6 +9,7 @@ use meridian_proto::admin::v1::admin_server::AdminServer;
 use meridian_proto::admin::v1::backups_server::BackupsServer;
 use meridian_proto::admin::v1::diagnostics_server::DiagnosticsServer;
 use meridian_proto::admin::v1::nodes_server::NodesServer;
+use meridian_proto::admin::v1::transactions_server::TransactionsServer;
 use meridian_proto::admin::v1::users_server::UsersServer;
 use meridian_proto::kv::v1::kv_server::KvServer;
 use meridian_proto::kv::v1::readers_server::ReadersServer;
@@ -184,6 +185,7 @@ fn client_services(
         .add_service(NodesServer::new(admin.clone()))
         .add_service(backups)
         .add_service(UsersServer::new(admin.clone()))
+        .add_service(TransactionsServer::new(admin.clone()))
         .add_service(DiagnosticsServer::new(DiagnosticsService::new(
             config, scraper,
         )))

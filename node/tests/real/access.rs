@@ -61,6 +61,7 @@ const ROWS: &[(&str, &str, &str)] = &[
         OPERATORS,
     ),
     ("admin.v1.Diagnostics", "Diagnose", OPERATORS),
+    ("admin.v1.Transactions", "Torn", OPERATORS),
     ("admin.v1.Users", "Whoami", USERS),
     (
         "admin.v1.Users",

@@ -212,7 +212,7 @@ fn set_keyspace_id(request: &mut Request, id: KeyspaceId) {
         | ShardRequest::LeaseRenew { keyspace, .. }
         | ShardRequest::LeaseEnd { keyspace, .. }
         | ShardRequest::Mirrors { keyspace, .. } => *keyspace = id,
-        // A restore names the keyspace that it created.
-        ShardRequest::Backup(BackupRequest::RestoreWrite(_)) => {}
+        // A restore names the keyspace that it created, and a read of the transaction log its group.
+        ShardRequest::Backup(BackupRequest::RestoreWrite(_)) | ShardRequest::TransactionLog(_) => {}
     }
 }

@@ -118,6 +118,15 @@ fn warnings(keyspace: &wire::KeyspaceRecovery) -> Vec<String> {
             keys.join(", ")
         )
     }));
+    if keyspace.has_unexamined_transactions {
+        warnings.push("further transactions may be incomplete: the surviving records do not reach back far enough".to_owned());
+    }
+    if keyspace.mode == "async" && keyspace.state != "unaffected" && keyspace.state != "lost" {
+        warnings.push(format!(
+            "after the recovery, list its torn transactions: kv cluster torn {}",
+            keyspace.name
+        ));
+    }
     warnings
 }
 
@@ -161,6 +170,7 @@ pub(super) fn to_json(response: &wire::RecoverResponse) -> Value {
             "lost_shards": keyspace.lost_shards,
             "zones_without_quorum": keyspace.zones_without_quorum,
             "partial_transactions": keyspace.partial_transactions.iter().map(transaction).collect::<Vec<_>>(),
+            "has_unexamined_transactions": keyspace.has_unexamined_transactions,
             "commands": next_commands(keyspace),
         })
     });

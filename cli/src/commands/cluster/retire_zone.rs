@@ -9,6 +9,7 @@ use meridian_client::Admin;
 use meridian_client::proto::admin::v1 as wire;
 use serde_json::json;
 
+use super::torn_transactions::{self, KeyspaceReport};
 use crate::app::App;
 use crate::args::RetireArgs;
 use crate::commands::confirm;
@@ -111,8 +112,14 @@ pub(in crate::commands) fn progress_line(zone: &wire::Zone) -> Option<String> {
 
 async fn report(app: &mut App<'_>, admin: &Admin, name: &str, state: &str) -> CommandResult {
     let lagging = control::await_propagation(app, admin).await;
+    let torn = if state == "retired" {
+        fetch_torn(app, admin).await
+    } else {
+        None
+    };
     if app.out.json {
-        let mut result = json!({"zone": name, "state": state});
+        let torn = torn.map(|torn| torn.iter().map(KeyspaceReport::to_json).collect::<Vec<_>>());
+        let mut result = json!({"zone": name, "state": state, "torn": torn});
         lagging.add_to(&mut result);
         app.out.object(&result)?;
         return Ok(CommandStatus::Success);
@@ -125,7 +132,35 @@ async fn report(app: &mut App<'_>, admin: &Admin, name: &str, state: &str) -> Co
         ),
     };
     app.out.line(&line)?;
+
+    for report in torn.iter().flatten() {
+        app.out.line(&report.headline())?;
+    }
+    if torn.is_none_or(|torn| !torn.is_empty()) {
+        app.out.hint(
+            "to list the transactions that the loss has left incomplete, run: kv cluster torn",
+        );
+    }
     Ok(CommandStatus::Success)
+}
+
+/// Returns the reports on the affected keyspaces. A failure is only a warning, because the zone is retired.
+async fn fetch_torn(app: &mut App<'_>, admin: &Admin) -> Option<Vec<KeyspaceReport>> {
+    match Box::pin(torn_transactions::fetch(admin, None)).await {
+        Ok(reports) => Some(
+            reports
+                .into_iter()
+                .filter(KeyspaceReport::is_affected)
+                .collect(),
+        ),
+        Err(failure) => {
+            let reason = crate::human_format::failure_reason(&failure);
+            app.out.note(&format!(
+                "warning: cannot search for torn transactions: {reason}"
+            ));
+            None
+        }
+    }
 }
 
 #[cfg(test)]

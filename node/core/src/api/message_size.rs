@@ -9,6 +9,7 @@ use crate::api::request::{Query, ReadResult, Request, Response, ShardRequest};
 use crate::api::transaction::{
     ActionResult, Transaction, TransactionAction, TransactionComparison,
 };
+use crate::api::transaction_log::LoggedWrite;
 use crate::api::watch::WatchResult;
 use crate::api::write::Effect;
 use crate::limits::KEY_SIZE_BYTES_MAX;
@@ -110,6 +111,7 @@ fn shard_request_size(request: &ShardRequest) -> usize {
         ShardRequest::Backup(_)
         | ShardRequest::Lag { .. }
         | ShardRequest::WriteCheck { .. }
+        | ShardRequest::TransactionLog(_)
         | ShardRequest::LeaseAcquire(_)
         | ShardRequest::LeaseRenew { .. }
         | ShardRequest::LeaseEnd { .. }
@@ -170,6 +172,13 @@ fn internal_request_size(inner: &InternalRequest) -> usize {
 fn response_size(response: &Response) -> usize {
     match response {
         Response::Read(result) => read_result_size(result),
+        Response::TransactionLog(page) => {
+            page.writes
+                .iter()
+                .map(LoggedWrite::size_bytes)
+                .sum::<usize>()
+                + OVERHEAD
+        }
         Response::Mirror(status) => status.zones.len() * OVERHEAD,
         Response::Transacted(transacted) => transacted.results.iter().map(action_result_size).sum(),
         Response::Written(receipt) => {

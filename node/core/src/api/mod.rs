@@ -36,6 +36,7 @@ pub mod store_validity;
 pub mod stored_reads;
 pub mod traffic_class;
 pub mod transaction;
+pub mod transaction_log;
 pub mod users;
 pub mod watch;
 pub mod write;

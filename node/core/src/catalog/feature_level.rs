@@ -188,6 +188,10 @@ impl FeatureLevel {
     /// A transaction can wait until other zones have it. Same level as `CATALOG_SECTIONS`.
     pub const TRANSACTION_LEVELS: Self = Self::CATALOG_SECTIONS;
 
+    /// Shards log the writes of multi-shard transactions, and the catalog records lost groups. Same level
+    /// as `CATALOG_SECTIONS`.
+    pub const TRANSACTION_LOG: Self = Self::CATALOG_SECTIONS;
+
     /// The newest level that this release supports.
     pub const NEWEST: Self = Self::CATALOG_SECTIONS;
 

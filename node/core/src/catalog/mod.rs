@@ -12,6 +12,7 @@ pub mod keyspace_settings;
 mod leader_balance;
 pub mod lease_grace_period;
 pub mod lease_transfer;
+pub mod losses;
 pub mod membership;
 pub mod mirror_placement;
 pub mod node_failures;
@@ -36,6 +37,7 @@ use serde::{Deserialize, Serialize};
 use crate::catalog::feature_level::FeatureLevel;
 use crate::catalog::keyspace_settings::Lineages;
 use crate::catalog::lease_grace_period::LeaseGraceState;
+use crate::catalog::losses::KeyspaceLosses;
 use crate::catalog::membership::MembershipChanges;
 use crate::catalog::node_failures::NodeFailures;
 use crate::catalog::quorum_recovery::RecoveryState;
@@ -105,6 +107,8 @@ pub struct Catalog {
     pub copies: ZoneCopies,
     /// Whether every node denies a certificate that has no grant, whatever its own configuration.
     pub grants_required: bool,
+    /// The groups of `async` keyspaces that have lost writes, by lineage.
+    pub losses: BTreeMap<KeyspaceId, KeyspaceLosses>,
 }
 
 /// The catalog's record of a node.

@@ -320,6 +320,7 @@ impl ControlState {
             nodes::reconcile(&mut catalog);
         }
         catalog.prune_lease_grace();
+        catalog.record_losses(&self.catalog);
         if self.injected_bugs.reuse_replica_ids.is_on() {
             catalog.members.last_placed_generation.clear();
         }

@@ -19,6 +19,7 @@ use crate::store::record::{self, RecordError};
 const GRANTS_REQUIRED: u16 = 1;
 const ZONE_COPIES: u16 = 2;
 const HASH_TAGS: u16 = 3;
+const LOSSES: u16 = 4;
 
 /// The encoded sections of a catalog, by number.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -34,6 +35,7 @@ impl CatalogSections {
             .lineages
             .column(|record| record.has_hash_tags.then_some(()));
         sections.insert(HASH_TAGS, &tagged.into_keys().collect::<Vec<_>>());
+        sections.insert(LOSSES, &catalog.losses);
         sections
     }
 
@@ -50,6 +52,7 @@ impl CatalogSections {
                             .update(lineage, |record| record.has_hash_tags = true);
                     }
                 }
+                LOSSES => catalog.losses = record::decode_body(bytes)?,
                 unknown => {
                     return Err(RecordError::body(format!(
                         "the catalog has section {unknown}, which a newer release wrote; run that release"

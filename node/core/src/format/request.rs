@@ -18,6 +18,7 @@ use crate::api::request::{
     ShardRequest, Write, WriteKind,
 };
 use crate::api::transaction::{Transaction, ViewHandle};
+use crate::api::transaction_log::LogQuery;
 use crate::api::users::UsersRequest;
 use crate::catalog::GroupReport;
 use crate::ids::{GroupId, KeyspaceId, ShardId};
@@ -103,6 +104,7 @@ pub(crate) enum WireRequest<'a> {
         zones: u16,
         since_ms: u64,
     },
+    TransactionLog(LogQuery),
 }
 
 /// The requests of backups and restores, both to shards and to the control group.
@@ -159,6 +161,7 @@ fn encode_shard_request(request: &ShardRequest) -> WireRequest<'_> {
             WireRequest::WriteCheck { keyspace, shard }
         }
         ShardRequest::LeaseAcquire(acquire) => WireRequest::LeaseAcquire(acquire.clone()),
+        ShardRequest::TransactionLog(query) => WireRequest::TransactionLog(*query),
         ShardRequest::LeaseRenew { keyspace, lease } => WireRequest::LeaseRenew {
             keyspace: *keyspace,
             lease: lease.clone(),
@@ -271,6 +274,7 @@ impl From<WireRequest<'_>> for Request {
                 ShardRequest::WriteCheck { keyspace, shard }.into()
             }
             Wire::LeaseAcquire(acquire) => ShardRequest::LeaseAcquire(acquire).into(),
+            Wire::TransactionLog(query) => ShardRequest::TransactionLog(query).into(),
             Wire::LeaseRenew { keyspace, lease } => {
                 ShardRequest::LeaseRenew { keyspace, lease }.into()
             }

@@ -14,6 +14,7 @@ use crate::api::quorum_recovery::CoreSurvey;
 use crate::api::replica_health::ReplicaHealth;
 use crate::api::request::{GroupStatus, ReadResult, Receipt, Response, ZoneLag};
 use crate::api::transaction::{TransactionResult, ViewHandle};
+use crate::api::transaction_log::LogPage;
 use crate::ids::{KeyspaceId, NodeId};
 
 encode_as!(Response, WireResponse<'_>);
@@ -51,6 +52,7 @@ pub(crate) enum WireResponse<'a> {
     MembersWritten(WireReceipt<'a>, Cow<'a, [MemberResult]>),
     Writable,
     ZonesHolding(Cow<'a, [ZoneId]>),
+    TransactionLog(Cow<'a, LogPage>),
 }
 
 /// A [`Receipt`] without its number and its results, which have variants of their own.
@@ -120,6 +122,7 @@ impl<'a> From<&'a Response> for WireResponse<'a> {
             Response::ViewOpened(view) => Self::ViewOpened(Cow::Borrowed(view)),
             Response::ViewClosed => Self::ViewClosed,
             Response::Writable => Self::Writable,
+            Response::TransactionLog(page) => Self::TransactionLog(Cow::Borrowed(page)),
             Response::ZonesHolding(zones) => Self::ZonesHolding(Cow::Borrowed(zones)),
             Response::Internal(inner) => Self::Internal(Cow::Borrowed(inner)),
             Response::LeaseHeld(grant) => Self::LeaseHeld(Cow::Borrowed(grant)),
@@ -157,6 +160,7 @@ impl From<WireResponse<'_>> for Response {
             WireResponse::ViewOpened(view) => Self::ViewOpened(view.into_owned()),
             WireResponse::ViewClosed => Self::ViewClosed,
             WireResponse::Writable => Self::Writable,
+            WireResponse::TransactionLog(page) => Self::TransactionLog(Box::new(page.into_owned())),
             WireResponse::ZonesHolding(zones) => Self::ZonesHolding(zones.into_owned()),
             WireResponse::Internal(inner) => Self::Internal(Box::new(inner.into_owned())),
             WireResponse::LeaseHeld(grant) => Self::LeaseHeld(grant.into_owned()),

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use meridian_causal::ZoneId;
 
 use super::error::RecoveryError;
-use super::partial_transactions::find_partial;
+use super::partial_transactions::{find_partial, reach_back_far_enough};
 use super::plan::{KeyspaceState, PlanInputs, RecoveryPlan};
 use crate::api::quorum_recovery::{CoreSurvey, RecoveryDecision, RecoveryRequest, RecoveryStep};
 use crate::api::request::Response;
@@ -444,7 +444,11 @@ impl RecoveryCoordinator {
             let shards: BTreeMap<_, _> = reports
                 .filter(|(group, _)| group.keyspace == keyspace.id)
                 .collect();
-            outlook.partial_transactions = find_partial(&shards.into_values().collect::<Vec<_>>());
+            let shards: Vec<_> = shards.into_values().collect();
+            outlook.partial_transactions = find_partial(&shards);
+            outlook.has_unexamined_transactions = outlook.state == KeyspaceState::ReadOnly
+                && keyspace.shards > 1
+                && (shards.len() < usize::from(keyspace.shards) || !reach_back_far_enough(&shards));
             outlook.complete_at_ms = None;
         }
         mark_possible_losses(&mut plan, &self.unaffected);

@@ -1,9 +1,8 @@
 //! Finds the multi-shard transactions that may have survived a recovery only in part, because the
 //! logs of their shards end at different moments.
 //!
-//! Each write of a transaction carries the op id and the number of participating shards. The search
-//! uses the recent writes that shards keep for watches. A shard that a transaction has only read
-//! leaves no write, so such a transaction may be listed although it is complete.
+//! Each write of a transaction carries the op id and the number of written shards. The search uses the
+//! recent writes that shards keep for watches.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -14,15 +13,13 @@ use meridian_storage::Read;
 
 use crate::api::quorum_recovery::{RecentTransactions, TransactionTrace};
 use crate::error::Error;
+use crate::limits::RESOLUTION_MS_MAX;
 use crate::shard::Shard;
 use crate::store::keys::OutboxKey;
 use crate::store::record;
 
 /// Maximum number of transactions that one shard reports, which bounds the response.
 const TRANSACTIONS_PER_SHARD_MAX: usize = 256;
-
-/// Time by which one shard may commit its part of a transaction later than another.
-const RESOLUTION_MS_MAX: u64 = 10_000;
 
 /// A transaction that wrote to fewer surviving shards than took part in it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -125,6 +122,16 @@ pub(super) fn find_partial(shards: &[&RecentTransactions]) -> Vec<PartialTransac
     partial
 }
 
+/// Returns whether the lists of all `shards` begin well before the first of them ends. Otherwise they may lack
+/// a partial transaction.
+pub(super) fn reach_back_far_enough(shards: &[&RecentTransactions]) -> bool {
+    let since_ms = shards.iter().map(|shard| shard.since_ms).max().unwrap_or(0);
+    since_ms == 0
+        || shards
+            .iter()
+            .all(|shard| since_ms + RESOLUTION_MS_MAX < shard.end_ms)
+}
+
 /// Returns the transactions of `one` whose part in `other`, if they had one, may be lost.
 ///
 /// The clocks of two shards can differ by any amount. The transactions that both have therefore show
@@ -196,6 +203,19 @@ mod tests {
             ),
             [0; 0]
         );
+    }
+
+    #[test]
+    fn list_that_begins_shortly_before_the_end_of_another_may_lack_transactions() {
+        let other = shard(0, 60_000, &[]);
+        assert!(reach_back_far_enough(&[
+            &shard(20_000, 70_000, &[]),
+            &other
+        ]));
+        assert!(!reach_back_far_enough(&[
+            &shard(55_000, 70_000, &[]),
+            &other
+        ]));
     }
 
     #[test]

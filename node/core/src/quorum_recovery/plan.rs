@@ -66,6 +66,8 @@ pub struct KeyspaceOutlook {
     pub zones_without_quorum: Vec<String>,
     /// The transactions that may have survived only in part. Known once the recovery is finished.
     pub partial_transactions: Vec<PartialTransaction>,
+    /// Whether that list may lack some.
+    pub has_unexamined_transactions: bool,
 }
 
 /// The facts from which a plan is derived.
@@ -175,6 +177,7 @@ impl PlanInputs<'_> {
             lost_shards: empty.map(|group| group.id.shard).collect(),
             zones_without_quorum: names(leaderless.map(|group| group.id.zone).collect()),
             partial_transactions: Vec::new(),
+            has_unexamined_transactions: false,
         }
     }
 

@@ -9,6 +9,7 @@ use crate::api::request::{
     ShardRequest, WriteKind,
 };
 use crate::api::request_origin::Requester;
+use crate::api::transaction_log::LogQuery;
 use crate::consensus::access_preconditions::AccessKind;
 use crate::consensus::{Group, Proposer, RequestPath};
 use crate::core::Core;
@@ -17,6 +18,7 @@ use crate::ids::GroupId;
 use crate::node_context::NodeContext;
 use crate::replica::Replica;
 use crate::requests::{validate_write, zone_acks};
+use crate::shard::transactions::transaction_log;
 use crate::tracker::wait_reason::WaitReason;
 use crate::tracker::{RequestTracker, RoutedRequest};
 
@@ -275,6 +277,12 @@ impl Core {
                 let checked = replica.check_writable(node);
                 tracker.respond(routed.origin, checked.map(|()| Response::Writable));
             }),
+            ShardRequest::TransactionLog(query) => self.with_group(id, |replica, node, tracker| {
+                tracker.respond(
+                    routed.origin,
+                    read_transaction_log(&replica.group, node, &query),
+                );
+            }),
             ShardRequest::LeaseAcquire(acquire) => self.handle_lease_acquire(&routed, acquire),
             ShardRequest::LeaseRenew { lease, .. } => {
                 self.await_read_index(&routed, WaitReason::LeaseRenew(id, lease));
@@ -359,6 +367,16 @@ impl NodeContext {
     fn group_for_request(&self, request: &Request) -> Result<GroupId, Error> {
         match request {
             Request::Shard(ShardRequest::Read(read)) => self.group_for_read(read),
+            Request::Shard(ShardRequest::TransactionLog(query)) => {
+                let record = self.catalog.group_of(
+                    query.group.keyspace,
+                    query.group.shard,
+                    query.group.zone,
+                );
+                record
+                    .map(|record| record.id)
+                    .ok_or(Error::KeyspaceNotFound)
+            }
             Request::Shard(request) => {
                 let keyspace = request.keyspace();
                 let sharding = self.sharding(keyspace);
@@ -376,6 +394,20 @@ impl NodeContext {
             Request::Local(_) => Err(no_group_error()),
         }
     }
+}
+
+fn read_transaction_log(
+    group: &Group,
+    node: &NodeContext,
+    query: &LogQuery,
+) -> Result<Response, Error> {
+    group.check_preconditions(node, AccessKind::LinearizableRead)?;
+    // A new leader may not have applied the last writes of a lost zone.
+    let shard = group.shard().filter(|_| group.has_applied_in_term());
+    let shard = shard.ok_or(Error::NotLeader { leader: None })?;
+
+    let page = transaction_log::read_page(&*node.engine, shard.meta(), query)?;
+    Ok(Response::TransactionLog(Box::new(page)))
 }
 
 /// Returns the error for a [`LocalRequest`] that reached the routing. `handle_on_node` serves them all.

@@ -114,8 +114,10 @@ impl<'s, 'w, 'e> Applier<'s, 'w, 'e> {
     /// Adds an effect (a committed write) to the outbox, from which it is replicated to other
     /// zones, and to the entry's results. The sequence number of its id `dot` must already be
     /// allocated.
-    pub(super) fn emit_effect(&mut self, dot: Dot, effect: Effect) {
+    pub(super) fn emit_effect(&mut self, dot: Dot, effect: Effect) -> Result<(), Error> {
         self.append_to_outbox(dot, &effect);
+        self.log_transaction_write(dot, &effect)?;
         self.applied.effects.push((dot, effect));
+        Ok(())
     }
 }

@@ -253,6 +253,7 @@ pub fn load_meta(read: &dyn Read, group: GroupId) -> Result<Option<ShardMeta>, E
 }
 
 impl Applier<'_, '_, '_> {
+    #[expect(clippy::too_many_lines, reason = "one arm for each operation")]
     fn apply_op(&mut self, op: &Op) -> Result<(), Error> {
         match op {
             Op::Write(write) => self.apply_write(write)?,
@@ -261,7 +262,9 @@ impl Applier<'_, '_, '_> {
                 first,
                 effects,
             } => self.merge_effects(*incarnation, *first, effects.clone())?,
-            Op::AntiEntropyBegin { source, snapshot } => self.begin_anti_entropy(*source, snapshot),
+            Op::AntiEntropyBegin { source, snapshot } => {
+                self.begin_anti_entropy(*source, snapshot)?;
+            }
             Op::AntiEntropyJoin {
                 snapshot,
                 from,
@@ -292,7 +295,7 @@ impl Applier<'_, '_, '_> {
             Op::PrepareBranches(op, parts) => self.apply_prepare(op, Some(*parts))?,
             Op::Decide(op) => self.apply_decision(op, &ParticipantReads::default(), None)?,
             Op::DecideWithReads(op, reads, parts) => {
-                self.apply_decision(op, reads, Some(*parts))?
+                self.apply_decision(op, reads, Some(*parts))?;
             }
             Op::Resolve(op) => self.apply_resolution(op)?,
             Op::ForgetDecisions { ids } => self.remove_decisions(ids),
@@ -313,7 +316,7 @@ impl Applier<'_, '_, '_> {
             Op::Adopt(op) => self.adopt_page(op)?,
             Op::Unseal { revision } => self.unseal(*revision),
             Op::SetPromotionBase { base } => self.set_promotion_base(base),
-            Op::RaiseLevel { level } => self.raise_feature_level(level.check_supported()?),
+            Op::RaiseLevel { level } => self.raise_feature_level(level.check_supported()?)?,
             Op::Backup(note) => self.apply_backup_note(note)?,
             Op::SetConflictPolicy(conflicts) => self.set_conflict_policy(*conflicts),
             Op::DropLwwLosers { keys } => self.drop_losers(keys)?,

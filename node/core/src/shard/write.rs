@@ -294,7 +294,7 @@ impl Applier<'_, '_, '_> {
             keep_newest(&mut state.set);
         }
         self.store_key_state(&effect.key, state)?;
-        self.emit_effect(dot, effect);
+        self.emit_effect(dot, effect)?;
         Ok(context)
     }
 }

@@ -321,6 +321,7 @@ fn no_response_error(request: &Request) -> Error {
             ShardRequest::LeaseRenew { .. }
             | ShardRequest::Read(_)
             | ShardRequest::Lag { .. }
+            | ShardRequest::TransactionLog(_)
             | ShardRequest::WriteCheck { .. } => timeout(EffectStatus::None),
         },
         Request::Control(_) | Request::Local(LocalRequest::Recovery(_)) => {

@@ -9,5 +9,6 @@ pub(crate) mod attempts;
 mod coordinator;
 mod recovery;
 mod split;
+pub mod torn_search;
 pub(crate) mod views;
 pub(crate) mod write_level;

@@ -19,6 +19,7 @@ mod recovered_writes;
 mod space_check;
 mod split_backups;
 mod status;
+mod torn_transactions;
 mod user_import;
 mod users;
 mod zone_settings;

@@ -140,6 +140,7 @@ fn outlook_to_wire(outlook: KeyspaceOutlook) -> pb::KeyspaceRecovery {
             .map(|shard| shard.0.into())
             .collect(),
         zones_without_quorum: outlook.zones_without_quorum,
+        has_unexamined_transactions: outlook.has_unexamined_transactions,
         partial_transactions: outlook
             .partial_transactions
             .into_iter()

@@ -313,7 +313,7 @@ fn keyspace_calls() -> Vec<RpcCase> {
 ///
 /// Batches and similar RPCs are authorized per operation, so an empty one requires no permission on
 /// any key.
-const EMPTY_CALLS: [(&str, &str, RequiredPermission); 12] = [
+const EMPTY_CALLS: [(&str, &str, RequiredPermission); 13] = [
     (
         "kv.v1.Kv",
         "Hello BatchGet BatchWrite Operate ViewClose",
@@ -344,6 +344,7 @@ const EMPTY_CALLS: [(&str, &str, RequiredPermission); 12] = [
         "Diagnose",
         RequiredPermission::Admin,
     ),
+    ("admin.v1.Transactions", "Torn", RequiredPermission::Admin),
     ("admin.v1.Users", "Whoami", RequiredPermission::Identity),
     (
         "admin.v1.Users",

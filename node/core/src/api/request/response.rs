@@ -10,6 +10,7 @@ use crate::api::mirror::{MirrorReadInfo, MirrorStatus};
 use crate::api::quorum_recovery::CoreSurvey;
 use crate::api::replica_health::ReplicaHealth;
 use crate::api::transaction::{TransactionResult, ViewHandle};
+use crate::api::transaction_log::LogPage;
 use crate::ids::{KeyspaceId, NodeId};
 
 /// The response to a successful `Request`.
@@ -35,6 +36,8 @@ pub enum Response {
     Writable,
     /// The zones that have the awaited writes.
     ZonesHolding(Vec<ZoneId>),
+    /// A page of a shard's transaction log.
+    TransactionLog(Box<LogPage>),
     /// The keyspace was deleted.
     KeyspaceDeleted(KeyspaceId),
     /// The replication lag of each other zone.

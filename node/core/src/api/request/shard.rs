@@ -9,6 +9,7 @@ use crate::api::lease::{LeaseAcquire, LeaseRef};
 use crate::api::mirror::MirrorRequest;
 use crate::api::put_then_add::has_put_then_add;
 use crate::api::transaction::{Transaction, TransactionAction, TransactionComparison};
+use crate::api::transaction_log::LogQuery;
 use crate::catalog::feature_level::FeatureLevel;
 use crate::ids::{KeyspaceId, ShardId};
 use crate::limits::{SMALL_UPDATE_FIELDS_MAX, SMALL_WRITE_OPERATIONS_MAX};
@@ -55,6 +56,8 @@ pub enum ShardRequest {
     },
     /// A request from a backup or a restore.
     Backup(BackupRequest),
+    /// Reads a page of the transaction log of the group that the query names.
+    TransactionLog(LogQuery),
     /// Asks the leader whether it would accept a put now, without writing. Returns
     /// [`Response::Writable`](super::Response::Writable), or the error that the put would get.
     WriteCheck {
@@ -74,6 +77,7 @@ impl ShardRequest {
             Self::Transact(transaction, _) => transaction.keyspace,
             Self::LeaseAcquire(acquire) => acquire.keyspace,
             Self::Backup(request) => request.target_shard().0,
+            Self::TransactionLog(query) => query.group.keyspace,
             Self::Lag { keyspace, .. }
             | Self::WriteCheck { keyspace, .. }
             | Self::LeaseRenew { keyspace, .. }
@@ -95,6 +99,7 @@ impl ShardRequest {
             }
             Self::Mirrors { .. } => ShardId(0),
             Self::Backup(request) => request.target_shard().1,
+            Self::TransactionLog(query) => query.group.shard,
         }
     }
 
@@ -110,6 +115,7 @@ impl ShardRequest {
             Self::Transact(transaction, _) => transaction_level(transaction),
             Self::Backup(request) => request.required_level(),
             Self::WriteCheck { .. } => FeatureLevel::WRITE_CHECKS,
+            Self::TransactionLog(_) => FeatureLevel::TRANSACTION_LOG,
             Self::Lag { .. }
             | Self::LeaseAcquire(_)
             | Self::LeaseRenew { .. }

@@ -166,6 +166,7 @@ fn catalog_sections(records: &mut Records) {
             .lineages
             .update(generate(0), |record| record.has_hash_tags = true);
     });
+    records.catalog_section(4, |catalog| catalog.losses = generate(0));
 }
 
 /// Returns a catalog with all the fields that `level` stores, apart from the sections.
@@ -270,6 +271,8 @@ fn postcard_records(records: &mut Records) {
     generated! { records, "LeasedKey", LeasedKey(SHARD, &generate(0), KEY), |op_id| HEADER, *op_id }
     generated! { records, "Intent", IntentKey(SHARD, generate(0)), with header }
     generated! { records, "Decision", DecisionKey(SHARD, generate(0)), with header }
+    generated! { records, "TransactionLog.head", LogHeadKey(SHARD, generate(0)), with header }
+    generated! { records, "TransactionLog.write", LoggedWriteKey(SHARD, generate(0), 5), with header }
     generated! { records, "DeletionLog", DeletionLogKey(SHARD, 5, KEY), |bytes| HEADER, *bytes }
     generated! { records, "WitnessIndex", WitnessIndexKey(generate(0)), |applied| *applied }
     generated! { records, "Change", LocalChangeKey(SHARD, 5), with header }

@@ -14,6 +14,7 @@
 use std::ops::ControlFlow;
 
 use az::SaturatingAs;
+use meridian_causal::VersionVector;
 use meridian_storage::Read as _;
 
 use meridian_causal::Subkey;
@@ -64,12 +65,21 @@ impl Applier<'_, '_, '_> {
 
     /// Raises the shard's feature level (the cluster version that enables new formats) to `level`.
     /// If that enables backups, the deletion log starts at this entry.
-    pub(in crate::shard) fn raise_feature_level(&mut self, level: FeatureLevel) {
+    pub(in crate::shard) fn raise_feature_level(
+        &mut self,
+        level: FeatureLevel,
+    ) -> Result<(), Error> {
         if self.meta.feature_level < FeatureLevel::BACKUPS && level >= FeatureLevel::BACKUPS {
             // Removals before this entry were not logged.
             self.meta.deletion_log.floor = self.header.index;
         }
+
+        let had_transaction_log = self.meta.feature_level >= FeatureLevel::TRANSACTION_LOG;
         self.meta.feature_level = self.meta.feature_level.max(level);
+        if had_transaction_log {
+            return Ok(());
+        }
+        self.note_unlogged_writes(&VersionVector::new(), &self.meta.received.clone())
     }
 
     /// Applies the start or the completion of a backup. A start turns the deletion log on, and a

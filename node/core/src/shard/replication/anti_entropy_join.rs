@@ -34,16 +34,19 @@ impl Applier<'_, '_, '_> {
         &mut self,
         source: ZoneId,
         snapshot: &VersionVector,
-    ) {
+    ) -> Result<(), Error> {
         let own = self.meta.incarnation;
         if snapshot.get(own) > self.meta.received.get(own) || self.meta.is_zone_fenced(source) {
-            return;
+            return Ok(());
         }
         self.meta.anti_entropy = Some(AntiEntropyState {
             source,
             snapshot: snapshot.clone(),
         });
         self.applied.anti_entropy_changed = true;
+
+        // Even a round that never finishes delivers some of these writes.
+        self.note_unlogged_writes(&self.meta.received.clone(), snapshot)
     }
 
     fn is_current_round(&self, snapshot: &VersionVector) -> bool {

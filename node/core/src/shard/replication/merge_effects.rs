@@ -60,8 +60,7 @@ impl Applier<'_, '_, '_> {
         if effect.is_placeholder() {
             // The outbox must have no gaps, so that this group can relay the incarnation.
             self.meta.received.advance(incarnation, counter);
-            self.emit_effect(dot, effect);
-            return Ok(());
+            return self.emit_effect(dot, effect);
         }
         let state = self.load_key(&effect.key)?;
         if self.injected_bugs.delete_concurrent_fields.is_on()

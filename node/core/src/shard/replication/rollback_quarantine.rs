@@ -117,7 +117,7 @@ impl Applier<'_, '_, '_> {
             if let Some(op_id) = effect.op_id {
                 self.rename_op_id(renaming, op_id.id)?;
             }
-            self.emit_effect(renaming.rename_dot(Dot::new(old, counter)), effect);
+            self.emit_effect(renaming.rename_dot(Dot::new(old, counter)), effect)?;
         }
         let (from, to) = OutboxKey::range(self.prefix, old, resume.saturating_add(1), last_seq);
         self.work.delete_range(from, to);

@@ -9,3 +9,4 @@ pub(super) mod commit;
 pub(crate) mod conditions;
 pub(super) mod locks;
 pub(crate) mod range_reads;
+pub(crate) mod transaction_log;

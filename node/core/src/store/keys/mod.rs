@@ -36,6 +36,7 @@ mod staged_snapshot;
 mod store_rejection;
 mod tombstone;
 mod transaction_intent;
+mod transaction_log;
 mod trimmed_writes;
 mod users;
 mod version;
@@ -70,6 +71,7 @@ pub use staged_snapshot::StagedSnapshotKey;
 pub use store_rejection::StoreRejectionKey;
 pub use tombstone::TombstoneKey;
 pub use transaction_intent::IntentKey;
+pub use transaction_log::{LogHeadKey, LoggedWriteKey};
 pub use trimmed_writes::{FirstMissingWrites, TrimmedWrites, TrimmedWritesKey};
 pub use users::UsersKey;
 pub use version::{SubkeySummary, VersionKey};
@@ -146,6 +148,9 @@ pub enum RecordKind {
     /// The other zones' positions among the writes that were trimmed from the outbox, and the times
     /// of those writes. No suffix.
     TrimmedWrites = 0x1b,
+    /// The latest writes of multi-shard transactions. Suffix: the incarnation, and then a slot for all but
+    /// the log's head.
+    TransactionLog = 0x1c,
     /// A mirror's record of a key in one generation (numbered snapshot of the home zone). Suffix:
     /// the escaped user key, then the bitwise inverted generation.
     MirrorVersion = 0x20,
@@ -173,7 +178,7 @@ pub enum RecordKind {
 
 impl RecordKind {
     /// All kinds, in ascending order of their numbers.
-    pub const ALL: [Self; 34] = [
+    pub const ALL: [Self; 35] = [
         Self::Version,
         Self::Conflict,
         Self::Tombstone,
@@ -199,6 +204,7 @@ impl RecordKind {
         Self::WitnessIndex,
         Self::MemberIndex,
         Self::TrimmedWrites,
+        Self::TransactionLog,
         Self::MirrorVersion,
         Self::MirrorShard,
         Self::MirrorPointer,
@@ -307,7 +313,7 @@ pub fn successor(key: &[u8]) -> Vec<u8> {
 }
 
 /// The kinds that make up the state of a shard and are included in its Raft snapshot.
-const SHARD_STATE: [RecordKind; 17] = [
+const SHARD_STATE: [RecordKind; 18] = [
     RecordKind::Version,
     RecordKind::Conflict,
     RecordKind::RecoveredWrite,
@@ -323,6 +329,7 @@ const SHARD_STATE: [RecordKind; 17] = [
     RecordKind::WitnessIndex,
     RecordKind::MemberIndex,
     RecordKind::TrimmedWrites,
+    RecordKind::TransactionLog,
     RecordKind::Outbox,
     RecordKind::Change,
 ];
