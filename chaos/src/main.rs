@@ -49,6 +49,12 @@ enum Command {
     Wan,
     /// Measure messages per node and bytes per write in simulated clusters of 9, 27 and 81 nodes.
     Scale,
+    /// Destroy a simulated zone under load, and compare plain transactions, write levels and hash tags.
+    ZoneLoss {
+        /// Number of seeds, each of which loses one zone.
+        #[arg(long, default_value_t = 50)]
+        seeds: u64,
+    },
     /// Kill local node processes under load, and check that no acknowledged write is lost.
     #[cfg(feature = "local")]
     Local(meridian_chaos::processes::KillExperimentArgs),
@@ -222,6 +228,9 @@ impl CommonArgs {
         {
             unused.push("--mode snapshot".to_owned());
         }
+        if self.mode != Mode::Async && self.scenario == ScenarioKind::ZoneLoss {
+            unused.push(format!("--mode {}", self.mode.name()));
+        }
         (!unused.is_empty()).then(|| unused.join(", "))
     }
 
@@ -284,6 +293,7 @@ fn main() -> ExitCode {
         Command::Lag(args) => return meridian_chaos::processes::lag::main(&args),
         #[cfg(feature = "local")]
         Command::Watch(args) => return meridian_chaos::processes::watch::main(&args),
+        Command::ZoneLoss { seeds } => Ok(compare_zone_losses(seeds)),
         Command::Check(check) => return check_file(&check.file, check.workload),
         Command::Run(args) => return experiments::run(&args),
         Command::Compare(args) => return experiments::compare(&args),
@@ -418,4 +428,25 @@ fn print_summary(totals: &SwarmTotals) {
         "speed: {:.0} simulated seconds per second per CPU",
         totals.speed()
     );
+}
+
+/// Prints what the loss of a zone does to each kind of transaction. Returns whether all guarantees held.
+fn compare_zone_losses(seeds: u64) -> bool {
+    let options = RunOptions {
+        kind: ScenarioKind::ZoneLoss,
+        ..RunOptions::plain(1, 0, Mode::Async)
+    };
+    let limits = SwarmLimits {
+        time: None,
+        seeds: Some(seeds),
+        jobs: std::thread::available_parallelism().map_or(1, usize::from),
+        stop_on_failure: false,
+    };
+    let totals = run_seeds(options, limits, &|_| {});
+
+    println!("{}", totals.stats.zone_losses);
+    for (line, message) in &totals.failures {
+        println!("{line}\n{message}");
+    }
+    totals.failures.is_empty()
 }

@@ -71,6 +71,12 @@ pub enum InjectedBug {
     ParentMergesFromChild,
     /// A split assigns each field of a map by its stored name instead of by the map's key.
     SplitFieldsByName,
+    /// A split assigns each key by its whole name instead of by its hash tag.
+    SplitIgnoresTag,
+    /// The write level of a transaction waits only for its anchor shard.
+    AckAnchorOnly,
+    /// The write level of a transaction does not wait for a shard to apply its prepared part.
+    AckBeforeResolve,
     /// A child shard does not wait for the final writes of a parent with another number.
     ReadyOnWrongParent,
     /// A node erases its copy of a replaced keyspace before its zone's new copy is complete.
@@ -246,6 +252,9 @@ impl InjectedBug {
             Self::CheckAtWrongIndex => &mut bugs.check_at_wrong_index,
             Self::ParentMergesFromChild => &mut bugs.parent_merges_from_child,
             Self::SplitFieldsByName => &mut bugs.split_fields_by_name,
+            Self::SplitIgnoresTag => &mut bugs.split_ignores_tag,
+            Self::AckAnchorOnly => &mut bugs.ack_anchor_only,
+            Self::AckBeforeResolve => &mut bugs.ack_before_resolve,
             Self::ReadyOnWrongParent => &mut bugs.ready_on_wrong_parent,
             Self::FoundAnewEarly => &mut bugs.recreate_group_early,
             Self::CopiesByPlan => &mut bugs.report_planned_replicas,

@@ -159,6 +159,7 @@ impl RunStats {
         self.leaders += other.leaders;
         self.read_leases += other.read_leases;
         self.recoveries.add(other.recoveries);
+        self.zone_losses.add(&other.zone_losses);
         self.alters.started += other.alters.started;
         self.alters.completed += other.alters.completed;
         self.alters.promoted += other.alters.promoted;
@@ -286,6 +287,7 @@ impl RunStats {
             ),
         ];
         lines.extend((self.recoveries.runs > 0).then(|| self.recoveries.to_string()));
+        lines.extend((self.zone_losses.losses() > 0).then(|| self.zone_losses.to_string()));
         lines
     }
 }

@@ -12,7 +12,7 @@ use crate::sim::scenario::{RunOptions, Scenario, ScenarioKind, ScenarioToggle, T
 use crate::sim::trace::TraceWriter;
 use crate::sim::violation::Violation;
 use crate::sim::world::{RunStats, World};
-use crate::sim::{catch_up, disaster};
+use crate::sim::{catch_up, disaster, zone_loss};
 
 /// The result of a simulation run.
 #[derive(Debug)]
@@ -50,6 +50,7 @@ pub fn run_scenario(options: RunOptions, scenario: Scenario, trace: TraceWriter)
             World::new(scenario, trace).run()
         }
         ScenarioKind::Disaster => disaster::run(&scenario, trace),
+        ScenarioKind::ZoneLoss => zone_loss::run(&scenario, trace),
         ScenarioKind::CatchUp => catch_up::run(&scenario, catch_up::draw_plan(options.seed), trace),
     }));
     match result {
@@ -104,7 +105,8 @@ impl RunReport {
                 kind @ (ScenarioKind::Witness
                 | ScenarioKind::Disaster
                 | ScenarioKind::Collections
-                | ScenarioKind::CatchUp) => format!(" --scenario {}", kind.name()),
+                | ScenarioKind::CatchUp
+                | ScenarioKind::ZoneLoss) => format!(" --scenario {}", kind.name()),
             },
             seed = self.options.seed,
             topology = self.topology,
@@ -114,7 +116,10 @@ impl RunReport {
             seconds = self.options.seconds,
             mode = if matches!(
                 self.options.kind,
-                ScenarioKind::Ordinary | ScenarioKind::Collections | ScenarioKind::CatchUp
+                ScenarioKind::Ordinary
+                    | ScenarioKind::Collections
+                    | ScenarioKind::CatchUp
+                    | ScenarioKind::ZoneLoss
             ) {
                 self.options.mode
             } else {

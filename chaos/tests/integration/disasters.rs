@@ -16,8 +16,9 @@ fn run_seed(
         seed,
         seconds: 30,
         topology,
-        // Only concurrent writes and lasting tombstones make clears and indexes matter.
-        mode: if kind == ScenarioKind::Collections {
+        // Only concurrent writes and lasting tombstones make clears and indexes matter. A `sync` keyspace
+        // would prevent the retirement of a lost zone.
+        mode: if matches!(kind, ScenarioKind::Collections | ScenarioKind::ZoneLoss) {
             Mode::Async
         } else {
             Mode::Sync
@@ -43,6 +44,9 @@ pub(crate) fn expect_detected(kind: ScenarioKind, bug: InjectedBug, check: &str)
     let needs_five = bug == InjectedBug::RecoverDropsTail;
     let topology = Some(if needs_five {
         Topology::FIVE_BY_ONE
+    } else if bug == InjectedBug::AckBeforeResolve {
+        // On one node, all parts of a transaction leave the zone at almost the same time.
+        Topology::THREE_BY_THREE
     } else {
         Topology::THREE_BY_ONE
     });

@@ -39,4 +39,5 @@ mod sync;
 mod upgrades;
 #[cfg(test)]
 mod wan;
+mod zone_losses;
 mod zone_retirement;

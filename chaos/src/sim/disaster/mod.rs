@@ -8,7 +8,6 @@
 //! This is separate from `world`, whose checkers assume that no acknowledged write is ever lost.
 
 mod counts;
-mod machines;
 mod operator;
 mod verdict;
 mod workload;
@@ -31,6 +30,7 @@ pub use counts::RecoveryCounts;
 
 use crate::checkers::QuorumRecoveryChecker;
 use crate::sim::history::OperationHistory;
+use crate::sim::machines::{Machines, REQUEST_TIMEOUT_NS};
 use crate::sim::network::Network;
 use crate::sim::node::zone_id;
 use crate::sim::operator_plan::draw_policy_change;
@@ -39,7 +39,6 @@ use crate::sim::scenario::Scenario;
 use crate::sim::trace::TraceWriter;
 use crate::sim::violation::{CheckerResult, Violation};
 use crate::sim::world::{RunResult, RunStats};
-use machines::{Machines, REQUEST_TIMEOUT_NS};
 use workload::{ACK_ALL, ALTERED, ASYNC, MIRRORED, Workload};
 
 /// The interval between two requests of the clients.

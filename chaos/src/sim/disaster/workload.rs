@@ -12,7 +12,7 @@ use meridian_core::catalog::{Keyspace, Mode};
 use meridian_core::ids::{KeyspaceId, RequestId};
 use rand::rngs::SmallRng;
 
-use super::machines::Machines;
+use crate::sim::machines::Machines;
 use crate::sim::rng::RandomDraws;
 use crate::sim::violation::CheckerResult;
 

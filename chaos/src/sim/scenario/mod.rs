@@ -195,7 +195,7 @@ impl Scenario {
                 ..*options
             })),
             ScenarioKind::Disaster => disaster::draw(options),
-            ScenarioKind::CatchUp => {
+            ScenarioKind::CatchUp | ScenarioKind::ZoneLoss => {
                 let is_large = RngStreams::new(options.seed)
                     .stream("scenario.catch-up", 0)
                     .chance(0.3);

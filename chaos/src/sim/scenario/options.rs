@@ -80,6 +80,8 @@ pub enum ScenarioKind {
     Collections,
     /// A zone behind a narrow link has an outage, and must catch up while writes continue.
     CatchUp,
+    /// One zone is destroyed while its transactions replicate, and is retired or rebuilt.
+    ZoneLoss,
 }
 
 impl ScenarioKind {
@@ -91,6 +93,7 @@ impl ScenarioKind {
             Self::Disaster => "disaster",
             Self::Collections => "collections",
             Self::CatchUp => "catch-up",
+            Self::ZoneLoss => "zone-loss",
         }
     }
 }

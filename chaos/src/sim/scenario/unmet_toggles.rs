@@ -19,11 +19,13 @@ pub fn unmet_toggles(options: &RunOptions, seeds: u64) -> Vec<&'static str> {
         ("--wan", options.wan, |run| run.has_wan_faults),
     ];
 
-    // Disasters and catch-ups have their own events, and none of these.
+    // Disasters, catch-ups and zone losses have their own events, and none of these.
     let occurs_in_any = |occurs: Occurs| {
         let mut seeds = (0..seeds).map(|offset| options.seed.wrapping_add(offset));
-        !matches!(options.kind, ScenarioKind::Disaster | ScenarioKind::CatchUp)
-            && seeds.any(|seed| occurs(&Scenario::draw(&RunOptions { seed, ..*options })))
+        !matches!(
+            options.kind,
+            ScenarioKind::Disaster | ScenarioKind::CatchUp | ScenarioKind::ZoneLoss
+        ) && seeds.any(|seed| occurs(&Scenario::draw(&RunOptions { seed, ..*options })))
     };
     toggles
         .into_iter()

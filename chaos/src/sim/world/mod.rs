@@ -80,6 +80,7 @@ use crate::sim::trace::TraceWriter;
 use crate::sim::transact::TxnClient;
 use crate::sim::transact::anomaly_checks::{TxnRecord, count_by_status};
 use crate::sim::violation::{CheckerResult, Violation};
+use crate::sim::zone_loss::ZoneLossCounts;
 use event::Event;
 
 /// Statistics about a run, for reports.
@@ -150,6 +151,8 @@ pub struct RunStats {
     pub permanent_deaths: u64,
     /// The results of recoveries from the loss of a quorum.
     pub recoveries: RecoveryCounts,
+    /// The transactions of zones that were destroyed.
+    pub zone_losses: ZoneLossCounts,
     /// The number of times that a valid read lease was checked.
     pub read_leases: u64,
     /// The simulated duration of the run in nanoseconds, including the time to converge after the

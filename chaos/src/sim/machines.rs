@@ -1,4 +1,4 @@
-//! The machines and the network of a disaster run, which the caller advances step by step.
+//! The machines and the network of a run that loses zones, which the caller advances step by step.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
