@@ -185,6 +185,21 @@ pub struct GroupRecord {
 const RESTORE_PREFIX: u8 = b'~';
 
 impl Catalog {
+    /// Returns how `keyspace` assigns keys to shards.
+    pub fn sharding(&self, keyspace: &Keyspace) -> Sharding {
+        Sharding {
+            shards: keyspace.shards,
+            has_hash_tags: self.lineages.get(keyspace.lineage).has_hash_tags,
+        }
+    }
+
+    /// Returns the sharding of the keyspace `id`, or `None` if it does not exist.
+    pub fn sharding_of(&self, id: KeyspaceId) -> Option<Sharding> {
+        self.keyspaces
+            .get(&id)
+            .map(|keyspace| self.sharding(keyspace))
+    }
+
     /// Returns the keyspace with the given name, if it is visible to clients.
     pub fn keyspace_named(&self, name: &str) -> Option<&Keyspace> {
         self.keyspaces

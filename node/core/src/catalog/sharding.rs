@@ -3,8 +3,7 @@
 //! Source: Fowler, Noll, Vo, "FNV hash", parameters for 64 bits. Hash tags follow the Redis Cluster
 //! specification.
 
-use super::{Catalog, Keyspace};
-use crate::ids::{KeyspaceId, ShardId};
+use crate::ids::ShardId;
 
 /// How a keyspace assigns keys to shards.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,23 +32,6 @@ impl Sharding {
     /// Returns whether `shard` may have the key whose [`key_hash`] is `hash`. With hash tags, any shard may.
     pub(crate) fn may_store_hash(self, shard: ShardId, hash: u64) -> bool {
         self.has_hash_tags || shard_of_hash(hash, self.shards) == shard
-    }
-}
-
-impl Catalog {
-    /// Returns how `keyspace` assigns keys to shards.
-    pub fn sharding(&self, keyspace: &Keyspace) -> Sharding {
-        Sharding {
-            shards: keyspace.shards,
-            has_hash_tags: self.lineages.get(keyspace.lineage).has_hash_tags,
-        }
-    }
-
-    /// Returns the sharding of the keyspace `id`, or `None` if it does not exist.
-    pub fn sharding_of(&self, id: KeyspaceId) -> Option<Sharding> {
-        self.keyspaces
-            .get(&id)
-            .map(|keyspace| self.sharding(keyspace))
     }
 }
 

@@ -346,12 +346,7 @@ impl Core {
 
     fn on_internal_response(&mut self, wait: InternalWait, result: Result<Response, Error>) {
         match wait {
-            InternalWait::Vote {
-                id,
-                shard,
-                attempts,
-            } => self.handle_vote(id, shard, attempts, result),
-            InternalWait::Decision { id, group } => self.handle_decision(id, group, result),
+            InternalWait::Commit(wait) => self.handle_commit_step(wait, result),
             InternalWait::DecisionAck { anchor, id, shard } => {
                 self.with_group(anchor, |replica, node, tracker| {
                     let (decisions, proposer) = (
@@ -361,8 +356,6 @@ impl Core {
                     decisions.handle_resolve_response(proposer, node, tracker, id, shard, &result);
                 });
             }
-            InternalWait::LevelCommit(commit) => self.handle_level_commit(*commit, result),
-            InternalWait::ShardLevel { id, shard } => self.handle_shard_level(id, shard, result),
             InternalWait::Inquiry { group, id } => {
                 self.with_proposer(group, |proposer, _, _| {
                     handle_inquiry_response(proposer, id, &result);

@@ -265,9 +265,8 @@ impl Core {
                 });
             }
             ShardRequest::Read(read) => self.read_at_leader(&routed, read),
-            ShardRequest::Transact(transaction, 1) => self.handle_transaction(routed, *transaction),
             ShardRequest::Transact(transaction, zones) => {
-                self.handle_transaction_with_level(routed, *transaction, zones)
+                self.handle_transaction(routed, *transaction, zones);
             }
             ShardRequest::Lag { .. } => self.with_group(id, |replica, node, tracker| {
                 let lag = replica.zone_progress(node).lag();

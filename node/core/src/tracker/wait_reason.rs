@@ -74,7 +74,9 @@ impl WaitReason {
             | Self::LeaseAcquire(id, _)
             | Self::LeaseRenew(id, _)
             | Self::LeaseEnd(id)
-            | Self::Internal(InternalWait::Decision { group: id, .. }) => Some(*id),
+            | Self::Internal(InternalWait::Commit(CommitWait::Decision { group: id, .. })) => {
+                Some(*id)
+            }
             Self::ZoneAcks(acks) => Some(acks.group),
             Self::LeaseCheck(check) => Some(check.requester),
             Self::Level(wait) => Some(wait.group()),
@@ -91,7 +93,7 @@ impl WaitReason {
                 | Self::ZoneAcks(_)
                 | Self::LeaseAcquire(..)
                 | Self::LeaseEnd(_)
-                | Self::Internal(InternalWait::Decision { .. })
+                | Self::Internal(InternalWait::Commit(CommitWait::Decision { .. }))
         )
     }
 }
@@ -99,14 +101,8 @@ impl WaitReason {
 /// The result that the core waits for after it has started an operation on its own behalf.
 #[derive(Clone, Debug)]
 pub(crate) enum InternalWait {
-    /// A participating shard's two-phase commit vote on a transaction.
-    Vote {
-        id: TransactionId,
-        shard: ShardId,
-        attempts: u32,
-    },
-    /// The commit of a transaction's decision in the Raft log of the shard that coordinates it.
-    Decision { id: TransactionId, group: GroupId },
+    /// A step of a transaction that this core coordinates.
+    Commit(CommitWait),
     /// The acknowledgment that a shard has applied a transaction's decision.
     DecisionAck {
         anchor: GroupId,
@@ -116,10 +112,6 @@ pub(crate) enum InternalWait {
     /// The coordinating shard's answer to whether a transaction that is prepared in `group` has
     /// committed.
     Inquiry { group: GroupId, id: TransactionId },
-    /// The commit of a transaction with a write level.
-    LevelCommit(Box<LevelCommit>),
-    /// The zones that have the writes of `shard`, for the wait `id` of `transactions::write_level`.
-    ShardLevel { id: u64, shard: ShardId },
     /// A shard leader's response to the request to take its snapshot for a view (a keyspace-wide
     /// read snapshot).
     ViewPin(ViewPinTarget),
@@ -139,6 +131,23 @@ pub(crate) enum InternalWait {
         keyspace: KeyspaceId,
         call: MirrorCall,
     },
+}
+
+/// The result that the coordinator of a transaction waits for.
+#[derive(Clone, Debug)]
+pub(crate) enum CommitWait {
+    /// A participating shard's two-phase commit vote.
+    Vote {
+        id: TransactionId,
+        shard: ShardId,
+        attempts: u32,
+    },
+    /// The commit of the decision in the Raft log of the coordinating shard.
+    Decision { id: TransactionId, group: GroupId },
+    /// The commit of a transaction with a write level.
+    LevelCommit(Box<LevelCommit>),
+    /// The zones that have the writes of `shard`, for the wait `id` of `transactions::write_level`.
+    ShardLevel { id: u64, shard: ShardId },
 }
 
 /// A transaction that must wait for other zones once it has committed.

@@ -16,7 +16,7 @@ use crate::time::Now;
 use crate::tracker::RoutedRequest;
 use crate::tracker::forward::ForwardedRequest;
 use crate::tracker::replica_fallback::ReplicaFallback;
-use crate::tracker::wait_reason::{InternalWait, MirrorCall, WaitReason};
+use crate::tracker::wait_reason::{CommitWait, InternalWait, MirrorCall, WaitReason};
 
 /// The number of bits in the first ticket (the id of a waiting request) after a start. The server
 /// reserves the top 8 of the 64 bits, and the remaining bit leaves space for tickets to increase.
@@ -258,10 +258,9 @@ impl WaitReason {
             | Self::ViewConfirm(..)
             | Self::ViewPin(..)
             | Self::Internal(
-                InternalWait::Vote { .. }
+                InternalWait::Commit(CommitWait::Vote { .. } | CommitWait::ShardLevel { .. })
                 | InternalWait::DecisionAck { .. }
                 | InternalWait::Inquiry { .. }
-                | InternalWait::ShardLevel { .. }
                 | InternalWait::ViewPin(_)
                 | InternalWait::ViewConfirm { .. }
                 | InternalWait::StalenessProbe(_)
@@ -271,12 +270,16 @@ impl WaitReason {
             ) => Error::DeadlineExceeded {
                 effect: EffectStatus::None,
             },
-            Self::Internal(InternalWait::LevelCommit(commit)) => Error::OutcomeUnknown {
-                op_id: commit.op_id,
-            },
+            Self::Internal(InternalWait::Commit(CommitWait::LevelCommit(commit))) => {
+                Error::OutcomeUnknown {
+                    op_id: commit.op_id,
+                }
+            }
             Self::MirrorCut => crate::tracker::wait_reason::MIRROR_TIMEOUT_ERROR,
             // The operation may already be in the log.
-            Self::Control | Self::LeaseEnd(_) | Self::Internal(InternalWait::Decision { .. }) => {
+            Self::Control
+            | Self::LeaseEnd(_)
+            | Self::Internal(InternalWait::Commit(CommitWait::Decision { .. })) => {
                 Error::DeadlineExceeded {
                     effect: EffectStatus::Unknown,
                 }

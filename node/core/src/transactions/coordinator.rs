@@ -47,7 +47,7 @@ use crate::log::two_phase::{DecideOp, TransactOp};
 use crate::node_context::NodeContext;
 use crate::requests::validate_write::admit_transaction;
 use crate::shard::action_results;
-use crate::tracker::wait_reason::{InternalWait, WaitReason};
+use crate::tracker::wait_reason::{CommitWait, InternalWait, WaitReason};
 use crate::tracker::waiters::Waiter;
 use crate::tracker::{CallTarget, InternalCall, RequestTracker, RoutedRequest};
 use crate::transactions::attempts::CoordinatedAttempt;
@@ -56,9 +56,37 @@ use crate::transactions::attempts::CoordinatedAttempt;
 const PREPARE_REDIRECTS_MAX: u32 = 3;
 
 impl Core {
-    /// Handles a transaction at the leader of the shard that coordinates it (its anchor shard). A
-    /// single-shard transaction is proposed as one log entry; any other starts a two-phase commit.
-    pub(crate) fn handle_transaction(&mut self, routed: RoutedRequest, transaction: Transaction) {
+    /// Handles a transaction that `zones` zones must have, at the leader of the shard that coordinates it
+    /// (its anchor shard).
+    pub(crate) fn handle_transaction(
+        &mut self,
+        routed: RoutedRequest,
+        transaction: Transaction,
+        zones: u16,
+    ) {
+        if zones == 1 {
+            self.start_commit(routed, transaction);
+        } else {
+            self.start_commit_with_level(routed, transaction, zones);
+        }
+    }
+
+    /// Handles the result of a step of a transaction that this core coordinates.
+    pub(crate) fn handle_commit_step(&mut self, wait: CommitWait, result: Result<Response, Error>) {
+        match wait {
+            CommitWait::Vote {
+                id,
+                shard,
+                attempts,
+            } => self.handle_vote(id, shard, attempts, result),
+            CommitWait::Decision { id, group } => self.handle_decision(id, group, result),
+            CommitWait::LevelCommit(commit) => self.handle_level_commit(*commit, result),
+            CommitWait::ShardLevel { id, shard } => self.handle_shard_level(id, shard, result),
+        }
+    }
+
+    /// Proposes a single-shard transaction as one log entry. Any other starts a two-phase commit.
+    pub(super) fn start_commit(&mut self, routed: RoutedRequest, transaction: Transaction) {
         let needs_space = needs_disk_space(transaction.then.iter().chain(&transaction.otherwise));
         let can_begin = self.with_group(routed.group, |replica, node, tracker| {
             admit_transaction(&replica.group, node, tracker, &routed, needs_space)
@@ -185,11 +213,11 @@ impl Core {
         let request = attempt.prepare_request(id, shard);
         let timeout_ms = self.node.request_timeout_ms(attempt.anchor, PREPARE_MS_MAX);
         let deadline_ns = self.node.now.after_ms(timeout_ms);
-        let wait = InternalWait::Vote {
+        let wait = InternalWait::Commit(CommitWait::Vote {
             id,
             shard,
             attempts: redirects,
-        };
+        });
         match self.node.serving_group(keyspace, shard) {
             Some(group) => {
                 self.send_internal(InternalCall::new(
@@ -204,7 +232,7 @@ impl Core {
 
     /// Handles a participant's response to `Prepare`. Proposes the decision after the last vote,
     /// follows a leader redirect, or aborts the attempt.
-    pub(crate) fn handle_vote(
+    fn handle_vote(
         &mut self,
         id: TransactionId,
         shard: ShardId,
@@ -266,7 +294,10 @@ impl Core {
             self.abort_attempt(id, Error::NotLeader { leader: None });
             return;
         }
-        let waiter = Waiter::internal(InternalWait::Decision { id, group: anchor }, u64::MAX);
+        let waiter = Waiter::internal(
+            InternalWait::Commit(CommitWait::Decision { id, group: anchor }),
+            u64::MAX,
+        );
         let Some(ticket) = self.tracker.register_waiter(waiter) else {
             return;
         };
@@ -312,7 +343,7 @@ impl Core {
 
     /// Handles the result of proposing a transaction's decision. Either the log entry has been
     /// applied and written, or this node can no longer observe its outcome.
-    pub(crate) fn handle_decision(
+    fn handle_decision(
         &mut self,
         id: TransactionId,
         group: GroupId,

@@ -3,7 +3,8 @@
 //!
 //! `split` validates a transaction and divides it by shard. `coordinator` runs the commit protocol
 //! for the attempts in `attempts`, and `recovery` completes transactions whose coordinator has
-//! failed. `views` implements the views.
+//! failed. `write_level` waits for other zones, and `torn_search` finds the transactions that a loss has left
+//! incomplete. `views` implements the views.
 
 pub(crate) mod attempts;
 mod coordinator;

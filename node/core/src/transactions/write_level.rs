@@ -27,7 +27,7 @@ use crate::leader::zone_acks::response_deadline_ns;
 use crate::limits::{LEVEL_WAITS_MAX, RESPONSE_MARGIN_MS};
 use crate::node_context::NodeContext;
 use crate::requests::zone_acks::check_write_level;
-use crate::tracker::wait_reason::{InternalWait, LevelCommit};
+use crate::tracker::wait_reason::{CommitWait, InternalWait, LevelCommit};
 use crate::tracker::waiters::Waiter;
 use crate::tracker::{CallTarget, InternalCall, RoutedRequest};
 
@@ -111,8 +111,8 @@ impl LevelWait {
 }
 
 impl Core {
-    /// Handles a transaction that `zones` zones must have, at the leader of its anchor.
-    pub(crate) fn handle_transaction_with_level(
+    /// Commits a transaction, and withholds its response until `zones` zones have it.
+    pub(super) fn start_commit_with_level(
         &mut self,
         routed: RoutedRequest,
         transaction: Transaction,
@@ -130,7 +130,7 @@ impl Core {
         if anchor.spans_zones()
             && 2 * usize::from(zones) <= zone_count(&self.node, anchor.keyspace) + 1
         {
-            return self.handle_transaction(routed, transaction);
+            return self.start_commit(routed, transaction);
         }
 
         let sharding = self.node.sharding(anchor.keyspace);
@@ -158,23 +158,23 @@ impl Core {
         // The commit has a deadline of its own, and its error says more than a timeout here would.
         let waiter = Waiter {
             origin: routed.origin,
-            ..Waiter::internal(InternalWait::LevelCommit(Box::new(commit)), u64::MAX)
+            ..Waiter::internal(
+                InternalWait::Commit(CommitWait::LevelCommit(Box::new(commit))),
+                u64::MAX,
+            )
         };
-        match self.tracker.waiters.try_add(waiter) {
-            Ok(ticket) => {
-                let origin = RequestOrigin::Internal(ticket);
-                self.handle_transaction(RoutedRequest { origin, ..routed }, transaction);
-            }
-            Err(_) => {
-                let what = "the table of waiting requests".to_owned();
-                self.tracker
-                    .respond(routed.origin, Err(Error::Overloaded { what }));
-            }
-        }
+        let Ok(ticket) = self.tracker.waiters.try_add(waiter) else {
+            let what = "the table of waiting requests".to_owned();
+            return self
+                .tracker
+                .respond(routed.origin, Err(Error::Overloaded { what }));
+        };
+        let origin = RequestOrigin::Internal(ticket);
+        self.start_commit(RoutedRequest { origin, ..routed }, transaction);
     }
 
     /// Starts the wait for other zones, if the transaction has committed and has written anything.
-    pub(crate) fn handle_level_commit(
+    pub(super) fn handle_level_commit(
         &mut self,
         commit: LevelCommit,
         result: Result<Response, Error>,
@@ -277,7 +277,10 @@ impl Core {
                         op_id,
                         zones,
                     },
-                    (InternalWait::ShardLevel { id, shard }, deadline_ns),
+                    (
+                        InternalWait::Commit(CommitWait::ShardLevel { id, shard }),
+                        deadline_ns,
+                    ),
                 )),
                 Err(error) => self.handle_shard_level(id, shard, Err(error)),
             }
@@ -285,7 +288,7 @@ impl Core {
     }
 
     /// Handles the response of `shard`. After a failure, the next tick asks it again.
-    pub(crate) fn handle_shard_level(
+    pub(super) fn handle_shard_level(
         &mut self,
         id: u64,
         shard: ShardId,
