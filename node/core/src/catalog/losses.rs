@@ -61,7 +61,8 @@ impl Catalog {
     }
 
     fn zones_with_losses(&self, before: &Self, old: &Keyspace) -> BTreeSet<ZoneId> {
-        let Some(keyspace) = self.keyspaces.get(&old.id) else {
+        // An alter drops the old groups once the successor has their writes.
+        let Some(keyspace) = self.keyspaces.get(&old.id).filter(|now| now.is_open()) else {
             return BTreeSet::new();
         };
         let is_kept = |group: &GroupRecord| {
