@@ -8,7 +8,7 @@ from typing import Any, Dict, List
 
 import duckdb
 import pyarrow
-from cluster import ClusterTest
+from cluster import RUN, ClusterTest
 
 import meridian
 from meridian.arrow import Columns
@@ -29,6 +29,13 @@ class Parts(ClusterTest):
             self.assertEqual(pickle.loads(pickle.dumps(parts)).table().num_rows, 200)
         self.assertEqual(sorted(table["key"].to_pylist()), [self.key(f"{number:03}") for number in range(200)])
         self.assertEqual(set(table["value"].to_pylist()), {"old"})
+
+    def test_keys_with_one_hash_tag_are_in_one_part(self) -> None:
+        shop = self.kv.create_keyspace(f"shop-{RUN}", shards=4, hash_tags=True)
+        self.addCleanup(self.kv.delete_keyspace, shop.name)
+        shop.put_many({f"line/{number}/{{7}}": "1" for number in range(20)})
+        with shop.parts(per_shard=1) as parts:
+            self.assertEqual([rows for part in parts if (rows := part.table().num_rows)], [20])
 
     def test_a_range_has_its_keys_and_an_empty_one_none(self) -> None:
         self.fill("1")

@@ -2,7 +2,7 @@
 
 import threading
 
-from cluster import PATIENCE_S, ClusterTest
+from cluster import PATIENCE_S, WEST, ClusterTest
 
 import meridian
 
@@ -27,6 +27,17 @@ class Transactions(ClusterTest):
             buyer.join()
         self.assertEqual(self.kv.get(self.key("stock")).text, "0")
         self.assertEqual(len(list(self.kv.scan(self.key("order/")))), 20)
+
+    def test_a_transaction_at_level_all_is_in_the_other_zone_when_it_returns(self) -> None:
+        keys, west = [self.key(str(number)) for number in range(8)], self.connect(zone=WEST)
+        self.kv.transact(lambda txn: [txn.put(key, "1") for key in keys], level="all", timeout=PATIENCE_S)
+        self.assertEqual([west.get(key).text for key in keys], ["1"] * 8)
+
+    def test_a_level_that_cannot_be_met_is_rejected_without_effect(self) -> None:
+        self.assertRaises(ValueError, self.kv.transaction, level="most")
+        with self.assertRaisesRegex(meridian.InvalidArgument, "zones:9"):
+            self.kv.transact(lambda txn: txn.put(self.key(), "1"), level=meridian.zones(9))
+        self.assertFalse(self.kv.get(self.key()))
 
     def test_a_block_whose_reads_have_changed_raises_and_does_nothing(self) -> None:
         self.kv.put(self.key("a"), "1")

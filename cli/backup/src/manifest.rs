@@ -348,6 +348,30 @@ mod tests {
     }
 
     #[test]
+    fn only_a_manifest_with_hash_tags_has_the_format_that_earlier_releases_reject() {
+        let read = |hash_tags: bool| {
+            let keyspace = KeyspaceManifest {
+                name: "orders".to_owned(),
+                settings: Settings::default(),
+                cut_time_ms: 5,
+                zone: "a".to_owned(),
+                cut_end_ms: None,
+                stale: false,
+                hash_tags,
+                zones_not_heard: Vec::new(),
+                shards: Vec::new(),
+            };
+            let id = BackupId::from_ms(1_000);
+            let written = Manifest::new(id, "demo".to_owned(), true, vec![keyspace]);
+            let read = Manifest::from_bytes(&written.to_bytes()).unwrap();
+            (read.format, read.keyspaces[0].hash_tags)
+        };
+
+        assert_eq!(read(true), (FORMAT_WITH_HASH_TAGS, true));
+        assert_eq!(read(false), (FORMAT, false));
+    }
+
+    #[test]
     fn missing_keyspace_clears_the_all_flag_for_earlier_releases() {
         let complete = Manifest::new(
             BackupId::from_ms(1_000),

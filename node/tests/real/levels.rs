@@ -14,12 +14,12 @@ const ALL: [usize; 3] = [0, 1, 2];
 /// The session token that starts a new session.
 const NEW_SESSION: Bytes = Bytes::from_static(&[0]);
 
-fn three_zones() -> Cluster {
+pub(crate) fn three_zones() -> Cluster {
     Cluster::start(&[1, 1, 1], &["--allow-fault-injection"])
 }
 
 /// Partitions `zone` from the other two zones.
-async fn isolate_zone(cluster: &Cluster, zone: &str) {
+pub(crate) async fn isolate_zone(cluster: &Cluster, zone: &str) {
     for node in ALL {
         for other in ["a", "b", "c"].into_iter().filter(|other| *other != zone) {
             let block = admin::FaultBlockRequest {
@@ -32,7 +32,7 @@ async fn isolate_zone(cluster: &Cluster, zone: &str) {
     }
 }
 
-async fn heal(cluster: &Cluster) {
+pub(crate) async fn heal(cluster: &Cluster) {
     for node in ALL {
         let heal = admin::FaultHealRequest::default();
         cluster.admin(node).await.fault_heal(heal).await.unwrap();

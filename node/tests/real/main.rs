@@ -30,6 +30,8 @@ mod framed_links;
 #[cfg(test)]
 mod grants;
 #[cfg(test)]
+mod hash_tags;
+#[cfg(test)]
 mod health;
 #[cfg(test)]
 mod identity;
@@ -103,6 +105,8 @@ mod stale_disk;
 mod sync;
 #[cfg(test)]
 mod tls;
+#[cfg(test)]
+mod transaction_levels;
 #[cfg(test)]
 mod transactions;
 #[cfg(test)]
