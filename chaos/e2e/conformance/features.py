@@ -192,6 +192,34 @@ def transactions(cell):
 
 
 @feature(InMirror.FORWARDED)
+def transaction_levels(cell):
+    def commit(value: str, zones: int) -> None:
+        cell.client.transact(lambda txn: [txn.put(key, value) for key in cell.keys], level=meridian.zones(zones))
+
+    commit("1", cell.reachable_level)
+    if cell.target.is_snapshot:
+        try:
+            commit("2", 2)
+        except meridian.MeridianError as error:
+            assert error.reason == "LEVEL_UNSUPPORTED", error
+    cell.expect_stored("1")
+
+
+@feature(InMirror.FORWARDED)
+def hash_tags(cell):
+    def shards_with_keys() -> int:
+        with cell.client.parts(cell.prefix, per_shard=1) as parts:
+            counts = [len(list(part.rows())) for part in parts]
+        return sum(map(bool, counts)) if sum(counts) == len(cell.keys) else 0
+
+    cell.keys = [f"{key}/{{{cell.name}}}" for key in cell.keys]
+    cell.client.transact(lambda txn: [txn.put(key, "1") for key in cell.keys])
+    cell.expect_stored("1")
+    wait_until(shards_with_keys, "a parallel read")
+    assert not cell.target.has_hash_tags or shards_with_keys() == 1
+
+
+@feature(InMirror.FORWARDED)
 def views(cell):
     cell.fill("1")
     with cell.client.view() as view:
@@ -328,6 +356,14 @@ def redis_multi(cell):
             transaction.incr(key)
         transaction.execute()
     cell.expect_stored(str(len(clients)))
+
+
+@feature(InMirror.REJECTED)
+def redis_wait(cell):
+    others = cell.reachable_level - 1
+    for client in cell.redis_clients():
+        client.pipeline(transaction=True).mset(dict.fromkeys(cell.keys, "1")).execute()
+        assert client.wait(others, 8000) >= others
 
 
 @feature(InMirror.REJECTED)

@@ -27,6 +27,14 @@ class Target:
     # Whether writes need every zone, and are therefore rejected while a node with a replica is down unannounced.
     needs_all_zones: bool = False
 
+    @property
+    def is_snapshot(self) -> bool:
+        return "snapshot" in self.options
+
+    @property
+    def has_hash_tags(self) -> bool:
+        return "--hash-tags" in self.options
+
 
 def targets_for(topology: Topology) -> list[Target]:
     zones = topology.zones
@@ -34,13 +42,17 @@ def targets_for(topology: Topology) -> list[Target]:
     def snapshot(home: int) -> tuple[str, ...]:
         return ("--mode", "snapshot", "--home", zones[home], "--interval", "1s")
 
-    targets = [Target("async", "sessions", ("--mode", "async", "--pops", f"zone:{zones[0]}")), Target("home", "products", snapshot(0))]
+    targets = [
+        Target("async", "sessions", ("--mode", "async", "--pops", f"zone:{zones[0]}")),
+        Target("tags", "carts", ("--mode", "async", "--pops", f"zone:{zones[0]}", "--hash-tags")),
+        Target("home", "products", snapshot(0)),
+    ]
     if len(zones) >= 3 or topology.witness:
         targets.insert(0, Target("sync", "orders", ("--mode", "sync", "--home", zones[0])))
         targets.insert(1, Target("ack all", "ledger", ("--mode", "sync", "--ack", "all"), needs_all_zones=True))
-        targets.insert(2, Target("leases", "accounts", ("--mode", "sync", "--read-leases", "all")))
-        targets.append(Target("mirror", "prices", snapshot(1), home=1))
-        targets.append(Target("forward", "prices", snapshot(1), home=1, forward=True))
+        targets.insert(2, Target("leases", "accounts", ("--mode", "sync", "--read-leases", "all", "--hash-tags")))
+        targets.append(Target("mirror", "prices", (*snapshot(1), "--hash-tags"), home=1))
+        targets.append(Target("forward", "prices", (*snapshot(1), "--hash-tags"), home=1, forward=True))
     return targets
 
 
@@ -71,6 +83,14 @@ class Cell:
         self.name = f"cell{next(self.numbers)}"
         self.prefix = f"{self.name}/"
         self.keys = [f"{self.prefix}{number:02}" for number in range(KEYS_PER_CELL)]
+
+    @property
+    def reachable_level(self) -> int:
+        """The write level, at most two zones, that the keyspace must reach while one node is faulty."""
+        topology = self.cluster.topology
+        # A `sync` shard has one replica in each zone, and a witness does not count toward a level.
+        spare_zones = len(topology.zones) - ("sync" in self.target.options)
+        return 1 if self.target.is_snapshot else min(2, spare_zones)
 
     def fill(self, value: str = "1") -> None:
         self.home.put_many(dict.fromkeys(self.keys, value))
