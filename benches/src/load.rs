@@ -86,6 +86,8 @@ pub(crate) struct LoadSpec {
     pub(crate) shared_keys: bool,
     /// The number of shards of the keyspace.
     pub(crate) shards: u32,
+    /// Whether the keyspace has hash tags. The keys of a one-shard transaction then share a tag.
+    pub(crate) has_hash_tags: bool,
     pub(crate) values: ValueGenerator,
     /// Operations per second for an open loop, or `None` for a closed loop.
     pub(crate) rate: Option<f64>,
@@ -293,6 +295,12 @@ impl LoadSpec {
         client_index: usize,
         rng: &mut SmallRng,
     ) -> [Bytes; 2] {
+        if self.has_hash_tags && span == ShardSpan::OneShard {
+            let key = self.random_key(client_index, rng);
+            let tagged = [b"{", &key[..], b"}"].concat();
+            return [key, tagged.into()];
+        }
+
         loop {
             let pair = [(); 2].map(|()| self.random_key(client_index, rng));
             if span.matches(&pair, self.shards) {

@@ -32,7 +32,7 @@ use clap::{Parser, Subcommand, ValueEnum};
 use meridian_chaos::processes::cluster::{Cluster, ClusterConfig};
 use meridian_chaos::processes::shutdown_signals::ShutdownSignals;
 use meridian_chaos::processes::topology::ClusterShape;
-use meridian_client::proto::admin::v1::KeyspaceShowRequest;
+use meridian_client::proto::admin::v1::{Keyspace, KeyspaceShowRequest};
 use meridian_client::{Client, NodeAdmin};
 use tempfile::TempDir;
 use tokio::task::LocalSet;
@@ -239,7 +239,7 @@ async fn run(args: &Args) -> Result<BenchReport, String> {
     let bench = PhaseRunner {
         args,
         target: &target,
-        shards: count_shards(&target, &args.keyspace).await?,
+        keyspace: show_keyspace(&target, &args.keyspace).await?,
     };
     if args.transactions {
         bench.load(OpKind::Put).check_key_pairs()?;
@@ -293,7 +293,7 @@ async fn run(args: &Args) -> Result<BenchReport, String> {
     Ok(report)
 }
 
-async fn count_shards(target: &BenchCluster, keyspace: &str) -> Result<u32, String> {
+async fn show_keyspace(target: &BenchCluster, keyspace: &str) -> Result<Keyspace, String> {
     let client = target.admin.as_ref().ok_or("the cluster has no zones")?;
     let show = async |node: NodeAdmin| {
         let name = keyspace.to_owned();
@@ -301,13 +301,13 @@ async fn count_shards(target: &BenchCluster, keyspace: &str) -> Result<u32, Stri
     };
     let shown = client.admin().any_node(show).await;
     let shown = shown.map_err(|error| error.to_string())?.keyspace;
-    Ok(shown.ok_or("the node returned no keyspace")?.shards)
+    Ok(shown.ok_or("the node returned no keyspace")?)
 }
 
 struct PhaseRunner<'a> {
     args: &'a Args,
     target: &'a BenchCluster,
-    shards: u32,
+    keyspace: Keyspace,
 }
 
 impl PhaseRunner<'_> {
@@ -323,7 +323,8 @@ impl PhaseRunner<'_> {
             duration: Duration::from_secs(self.args.seconds),
             keys: self.args.keys,
             shared_keys: self.args.shared_keys,
-            shards: self.shards,
+            shards: self.keyspace.shards,
+            has_hash_tags: self.keyspace.hash_tags,
             values: ValueGenerator::new(self.args.value_bytes),
             rate: self.args.rate,
         }
