@@ -18,7 +18,7 @@ from features import FEATURES, Feature
 from load import Load
 from machine_faults import FOREVER_MS, MachineFaults
 from split_state import SplitState
-from targets import EXISTING_KEYS, Cell, Clients, Target, targets_for
+from targets import EXISTING_KEYS, Cell, Clients, Target, targets_by_cluster
 
 TOPOLOGIES = {
     "3x3": Topology("three zones of three nodes", ("us-east", "eu-west", "ap-south"), 3),
@@ -53,7 +53,7 @@ class Report:
 
 
 class Matrix:
-    """The cells of one topology. The faults hit the zone of the clients."""
+    """The cells of one cluster. The faults hit the zone of the clients."""
 
     def __init__(self, cluster: Cluster, targets: list[Target], features: list[Feature], options: tuple[str, ...], faults: MachineFaults):
         self.cluster = cluster
@@ -63,6 +63,8 @@ class Matrix:
         is_native = {feature: not feature.name.startswith(("redis", "console", "backup")) for feature in features}
         pairs = [(feature, target) for feature in features for target in targets]
         self.pairs = [(feature, target) for feature, target in pairs if is_native[feature] or not target.forward]
+        # No cell uses it, and its groups would take CPU time.
+        cluster.kv("keyspace", "delete", "default", "--yes")
         for target in targets:
             if not target.forward:
                 cluster.kv("keyspace", "create", target.keyspace, *target.options, *options)
@@ -243,10 +245,12 @@ def print_table(title: str, table: Table, columns: list[str]) -> None:
     print("\n".join(failures), flush=True)
 
 
-def run_topology(topology: Topology, conditions: list[str], features: list[Feature], directory: Path) -> list[Outcome]:
-    targets = targets_for(topology)
+def run_cluster(
+    topology: Topology, targets: list[Target], conditions: list[str], features: list[Feature], directory: Path
+) -> dict[str, Outcome]:
+    """Returns the outcome of each cell, by the cell's full name."""
     options = ("--shards", SHARDS_BEFORE_SPLIT) if "split" in conditions else ()
-    outcomes: list[Outcome] = []
+    outcomes: dict[str, Outcome] = {}
     directory.mkdir()
 
     cluster = Cluster(topology, directory, sorted({target.keyspace for target in targets}), "allow_fault_injection = true")
@@ -259,7 +263,7 @@ def run_topology(topology: Topology, conditions: list[str], features: list[Featu
         for condition in conditions:
             table = getattr(matrix, condition.replace("-", "_"))()
             print_table(f"{topology.name}, {condition}", table, [target.name for target in targets])
-            outcomes += table.values()
+            outcomes |= {f"{topology.name}, {condition}, {row}, {column}": outcome for (row, column), outcome in table.items()}
             cluster.wait_until_healthy()
     return outcomes
 
@@ -280,19 +284,24 @@ def main() -> int:
     for name in [name for name in os.environ if name.startswith("KV_")]:
         del os.environ[name]
     os.environ.update(XDG_CONFIG_HOME=str(work), XDG_STATE_HOME=str(work))
-    outcomes: list[Outcome] = []
+    outcomes: dict[str, Outcome] = {}
     conditions = arguments.condition or list(CONDITIONS)
     for name in dict.fromkeys(arguments.topology or TOPOLOGIES):
         omitted = ("split", *(WAN_CONDITIONS if len(TOPOLOGIES[name].zones) == 1 else ()))
         faults = [condition for condition in conditions if condition not in omitted]
-        if faults:
-            outcomes += run_topology(TOPOLOGIES[name], faults, features, work / name)
-        if "split" in conditions:
-            outcomes += run_topology(TOPOLOGIES[name], ["split"], features, work / f"{name}-split")
+        for number, targets in enumerate(targets_by_cluster(TOPOLOGIES[name]), 1):
+            if faults:
+                outcomes |= run_cluster(TOPOLOGIES[name], targets, faults, features, work / f"{name}-{number}")
+            if "split" in conditions:
+                outcomes |= run_cluster(TOPOLOGIES[name], targets, ["split"], features, work / f"{name}-{number}-split")
     if not outcomes:
         parser.error("these conditions need a topology with several zones")
-    failed = sum(outcome.failure is not None for outcome in outcomes)
-    print(f"conformance: {len(outcomes) - failed} of {len(outcomes)} cells conform")
+
+    # The tables are long, so the end of the output names every failure again.
+    failed = [f"FAILED {name}: {outcome.failure}" for name, outcome in outcomes.items() if outcome.failure]
+    for line in failed:
+        print(line)
+    print(f"conformance: {len(outcomes) - len(failed)} of {len(outcomes)} cells conform")
     if not failed:
         shutil.rmtree(work)
     return 1 if failed else 0

@@ -56,6 +56,18 @@ def targets_for(topology: Topology) -> list[Target]:
     return targets
 
 
+def targets_by_cluster(topology: Topology) -> list[list[Target]]:
+    """Divides the targets among clusters that run one after another. Each cluster has all three modes.
+
+    The heartbeats of all keyspaces together would keep the unoptimized nodes of several zones busy on two cores, and requests would miss
+    their deadlines.
+    """
+    targets = targets_for(topology)
+    if len(topology.zones) == 1:
+        return [targets]
+    return [[target for target in targets if target.has_hash_tags == tagged] for tagged in (False, True)]
+
+
 class Clients:
     """The long-lived clients of one target. They stay in their zone, so that a failover cannot hide a fault."""
 
