@@ -132,6 +132,11 @@ pub trait Engine: Read + Send + Sync + 'static {
         Ok(vec![0; ranges.len()])
     }
 
+    /// Returns the engine's own measurements, for metrics.
+    fn stats(&self) -> Result<EngineStats, StorageError> {
+        Ok(EngineStats::default())
+    }
+
     /// Sets whether writes may use most of the disk space that the engine keeps in reserve. The
     /// caller allows this only while it writes nothing but what is needed to free space.
     fn set_reserve_usable(&self, _is_usable: bool) {}
@@ -149,6 +154,19 @@ pub trait Engine: Read + Send + Sync + 'static {
     fn damaged_records(&self) -> Result<Vec<DamagedRecord>, StorageError> {
         Ok(Vec::new())
     }
+}
+
+/// The measurements of an engine. The counts start when it is opened.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct EngineStats {
+    /// The bytes that compactions must still rewrite.
+    pub compaction_debt_bytes: u64,
+    /// The time for which writes have waited for flushes and compactions.
+    pub write_stall_us: u64,
+    /// The reads of a block that was cached.
+    pub cache_hits: u64,
+    /// The reads of a block that was not.
+    pub cache_misses: u64,
 }
 
 /// Specifies whether a write waits for an fsync.

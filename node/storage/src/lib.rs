@@ -41,7 +41,7 @@ pub use batch::{Batch, Op};
 pub use bug_switch::BugSwitch;
 pub use damage_tolerant_read::TolerantRead;
 pub use directory::create_dir_durably;
-pub use engine::{Durability, Engine, PartialScanCallback, Read, ScanCallback, View};
+pub use engine::{Durability, Engine, EngineStats, PartialScanCallback, Read, ScanCallback, View};
 pub use error::StorageError;
 pub use keys::{LOG_FAMILY_FIRST, prefix_end};
 pub use memory::MemoryEngine;

@@ -15,8 +15,8 @@ use super::value_files::DiskValueFiles;
 use super::{RocksEngine, RocksOptions};
 use crate::value_log::{InjectedValueBugs, ValueLocator, ValueLogEngine, ValueLogOptions};
 use crate::{
-    Batch, DamagedRecord, Durability, Engine, PartialRecord, PartialScanCallback, Read,
-    ScanCallback, StorageError, View,
+    Batch, DamagedRecord, Durability, Engine, EngineStats, PartialRecord, PartialScanCallback,
+    Read, ScanCallback, StorageError, View,
 };
 
 /// The minimum size of a value that is stored in the value log (separate files for large values). A
@@ -163,6 +163,10 @@ impl Engine for DiskEngine {
 
     fn size_bytes(&self) -> Result<u64, StorageError> {
         self.engine.size_bytes()
+    }
+
+    fn stats(&self) -> Result<EngineStats, StorageError> {
+        self.engine.stats()
     }
 
     fn estimate_bytes(&self, ranges: &[(Vec<u8>, Vec<u8>)]) -> Result<Vec<u64>, StorageError> {

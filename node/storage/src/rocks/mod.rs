@@ -34,11 +34,16 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
+use rocksdb::properties::ESTIMATE_PENDING_COMPACTION_BYTES;
+use rocksdb::statistics::Ticker;
 use rocksdb::{
     Cache, ColumnFamily, DBWithThreadMode, ReadOptions, SingleThreaded, WriteBatch, WriteOptions,
 };
 
-use crate::{Batch, DamagedRecord, Durability, Engine, Op, Read, ScanCallback, StorageError, View};
+use crate::{
+    Batch, DamagedRecord, Durability, Engine, EngineStats, Op, Read, ScanCallback, StorageError,
+    View,
+};
 use column_family::ColumnFamilyId;
 use deleted_ranges::DeletedRanges;
 use free_space::SpaceBudget;
@@ -68,6 +73,8 @@ pub struct RocksEngine {
 /// dropped in order, so the database is closed before the directory lock is released.
 struct SharedDb {
     db: Db,
+    /// The options with which `db` was opened. They own its statistics.
+    db_options: rocksdb::Options,
     path: PathBuf,
     poisoned: AtomicBool,
     /// The first checksum error that a read or a write has returned.
@@ -99,7 +106,7 @@ impl RocksEngine {
         let path = path.as_ref();
         let cache_bytes = options::to_usize(options.block_cache_bytes);
         let cache = Cache::new_lru_cache(cache_bytes);
-        let (db, lock) = recovery::open(path, options, &cache)?;
+        let (db, db_options, lock) = recovery::open(path, options, &cache)?;
         free_space::remove_old_hard_links(path);
         let mut point_read = ReadOptions::default();
         point_read.set_verify_checksums(true);
@@ -109,6 +116,7 @@ impl RocksEngine {
             // Opening flushed the contents of the WAL to SST files, so all writes are durable.
             synced_to: AtomicU64::new(db.latest_sequence_number()),
             db,
+            db_options,
             path: path.to_path_buf(),
             poisoned: AtomicBool::new(false),
             damage: OnceLock::new(),
@@ -262,6 +270,26 @@ impl SharedDb {
         Ok(total)
     }
 
+    fn stats(&self) -> Result<EngineStats, StorageError> {
+        let mut compaction_debt_bytes = 0;
+        for family in ColumnFamilyId::ALL {
+            let debt = self.db.property_int_value_cf(
+                self.family_handle(family)?,
+                ESTIMATE_PENDING_COMPACTION_BYTES,
+            );
+            compaction_debt_bytes += debt
+                .map_err(|error| self.record_error(&error))?
+                .unwrap_or(0);
+        }
+
+        Ok(EngineStats {
+            compaction_debt_bytes,
+            write_stall_us: self.db_options.get_ticker_count(Ticker::StallMicros),
+            cache_hits: self.db_options.get_ticker_count(Ticker::BlockCacheHit),
+            cache_misses: self.db_options.get_ticker_count(Ticker::BlockCacheMiss),
+        })
+    }
+
     /// Returns the total size of the files in the directory. Files that are deleted during the
     /// listing are not counted.
     fn size_bytes(&self) -> Result<u64, StorageError> {
@@ -358,6 +386,10 @@ impl Engine for RocksEngine {
 
     fn size_bytes(&self) -> Result<u64, StorageError> {
         self.inner.size_bytes()
+    }
+
+    fn stats(&self) -> Result<EngineStats, StorageError> {
+        self.inner.stats()
     }
 
     fn estimate_bytes(&self, ranges: &[(Vec<u8>, Vec<u8>)]) -> Result<Vec<u64>, StorageError> {

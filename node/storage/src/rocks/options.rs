@@ -1,6 +1,7 @@
 //! The RocksDB configuration, with the reason for each setting.
 
 use az::SaturatingAs;
+use rocksdb::statistics::StatsLevel;
 use rocksdb::{
     BlockBasedOptions, Cache, ColumnFamilyDescriptor, DBCompressionType, DBRecoveryMode, LogLevel,
     Options,
@@ -159,6 +160,9 @@ pub(super) fn db_options(options: &RocksOptions, recovery: DBRecoveryMode) -> Op
     db.set_max_log_file_size(to_usize(8 * MIB));
     db.set_stats_dump_period_sec(0);
     db.set_stats_persist_period_sec(0);
+    // Counters only. Timers would read the clock several times per operation.
+    db.enable_statistics();
+    db.set_statistics_level(StatsLevel::ExceptHistogramOrTimers);
     db
 }
 

@@ -20,12 +20,12 @@ const LOCK_FILE: &str = "ENGINE_LOCK";
 /// The file in which RocksDB names its latest manifest. Every directory with data has this file.
 const CURRENT_FILE: &str = "CURRENT";
 
-/// Opens the database, and returns it together with the locked file that guards its directory.
+/// Opens the database, and returns it with its options and the locked file that guards its directory.
 pub(super) fn open(
     path: &Path,
     options: &RocksOptions,
     cache: &Cache,
-) -> Result<(Db, File), StorageError> {
+) -> Result<(Db, rocksdb::Options, File), StorageError> {
     crate::create_dir_durably(path).map_err(|error| errors::from_io("create", path, &error))?;
     let lock = lock_dir(path)?;
     let options = &options.scaled_to_disk(FreeSpace::measure(path)?.total_bytes);
@@ -39,7 +39,7 @@ pub(super) fn open(
     let families = options::family_descriptors(options, &options::known_families(), cache);
     let db = Db::open_cf_descriptors(&db_options, path, families)
         .map_err(|error| errors::from_open_error(path, &error))?;
-    Ok((db, lock))
+    Ok((db, db_options, lock))
 }
 
 fn lock_dir(path: &Path) -> Result<File, StorageError> {

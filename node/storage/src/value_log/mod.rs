@@ -47,7 +47,8 @@ use bytes::Bytes;
 
 use crate::BugSwitch;
 use crate::{
-    Batch, Durability, Engine, PartialScanCallback, Read, ScanCallback, StorageError, View,
+    Batch, Durability, Engine, EngineStats, PartialScanCallback, Read, ScanCallback, StorageError,
+    View,
 };
 use back_references::BackReferenceWriter;
 use damage_list::DamageList;
@@ -408,6 +409,10 @@ impl Engine for ValueLogEngine {
 
     fn size_bytes(&self) -> Result<u64, StorageError> {
         Ok(self.records.size_bytes()? + self.files.size_bytes()?)
+    }
+
+    fn stats(&self) -> Result<EngineStats, StorageError> {
+        self.records.stats()
     }
 
     fn estimate_bytes(&self, ranges: &[(Vec<u8>, Vec<u8>)]) -> Result<Vec<u64>, StorageError> {
