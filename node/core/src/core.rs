@@ -5,6 +5,7 @@
 //! each iteration of the event loop is built in `turn`.
 
 use std::cell::Cell;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use meridian_storage::{Engine, Read};
@@ -24,7 +25,7 @@ use crate::consensus::commit_notify::PendingCommitNotices;
 use crate::consensus::raft_snapshot::send::SnapshotSenders;
 use crate::consensus::{Group, Proposer};
 use crate::error::{Error, OpenError};
-use crate::ids::{GroupId, NodeId, ReplicationEndpoint};
+use crate::ids::{GroupId, KeyspaceId, NodeId, ReplicationEndpoint};
 use crate::limits::VIEWS_MAX;
 use crate::membership::Membership;
 use crate::membership::bootstrap::StoreBootstrap;
@@ -119,6 +120,7 @@ impl Core {
                 users: Arc::default(),
                 routes: Arc::default(),
                 link_delays: LinkDelays::default(),
+                keyspace_bytes: Arc::default(),
                 disk_conditions: UnhealthyNodes::new(),
                 now,
                 clock_state: DriverClockState::default(),
@@ -510,6 +512,12 @@ impl Core {
     /// The initial value is `true`. While it is `false`, no version expires on this core.
     pub const fn set_clock_agreed(&mut self, is_agreed: bool) {
         self.node.clock_state.is_certain = is_agreed;
+    }
+
+    /// Sets the sizes of the keyspaces that have a quota, by lineage. A core has only some of the shards, so
+    /// the driver adds them up, and calls this before each tick.
+    pub fn set_keyspace_bytes(&mut self, bytes: Arc<BTreeMap<KeyspaceId, u64>>) {
+        self.node.keyspace_bytes = bytes;
     }
 
     /// Sets the current delays of bulk traffic between zones. The driver calls this before each tick.

@@ -270,6 +270,19 @@ pub enum Error {
         /// The op id, with which a retry waits again and gets the transaction's results.
         op_id: OpId,
     },
+    /// The keyspace has reached its size quota, and the write would add to it.
+    #[error(
+        "keyspace {keyspace} holds {bytes} bytes and has reached its quota of {max_bytes}; delete keys, or raise the quota: \
+        kv keyspace alter {keyspace} --max-size SIZE"
+    )]
+    QuotaExceeded {
+        /// The keyspace's name.
+        keyspace: String,
+        /// The size of its live data.
+        bytes: u64,
+        /// The quota.
+        max_bytes: u64,
+    },
 }
 
 /// Formats a replica's staleness for an error message. Returns an empty string if it is unknown.
@@ -289,6 +302,7 @@ impl Error {
             Self::TooManySiblings { .. } | Self::SiblingsTooLarge { .. } => "TOO_MANY_SIBLINGS",
             Self::Overloaded { .. } => "OVERLOADED",
             Self::DiskFull => "DISK_FULL",
+            Self::QuotaExceeded { .. } => "QUOTA_EXCEEDED",
             Self::TooLarge { .. } => "TOO_LARGE",
             Self::InvalidArgument { .. } => "INVALID_ARGUMENT",
             Self::OpIdReused { .. } => "OP_ID_REUSED",
@@ -341,6 +355,7 @@ impl Error {
             | Self::SiblingsTooLarge { .. }
             | Self::Overloaded { .. }
             | Self::DiskFull
+            | Self::QuotaExceeded { .. }
             | Self::TooLarge { .. }
             | Self::InvalidArgument { .. }
             | Self::OpIdReused { .. }
@@ -392,6 +407,7 @@ impl Error {
             | Self::TooManySiblings { .. }
             | Self::SiblingsTooLarge { .. }
             | Self::DiskFull
+            | Self::QuotaExceeded { .. }
             | Self::TooLarge { .. }
             | Self::InvalidArgument { .. }
             | Self::OpIdReused { .. }

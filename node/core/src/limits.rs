@@ -452,6 +452,13 @@ pub const LEASES_CHECKED_MAX: usize = 256;
 /// a few milliseconds, which bounds the delay for clients even if many keys expire simultaneously.
 pub const CLEANUP_PER_TICK: usize = 150;
 
+/// Number of records of an earlier release whose size one log entry counts. That takes under a millisecond,
+/// and one entry per tick counts 10,000 records of each shard per second.
+pub const SIZE_COUNT_PAGE_RECORDS: usize = 512;
+
+/// Size of the records at which such an entry stops early.
+pub const SIZE_COUNT_PAGE_BYTES: usize = 4 << 20;
+
 /// Number of additional records that each kind of cleanup may handle for each write, while it has a
 /// backlog. One would only keep the backlog from growing.
 pub const CLEANUP_PER_WRITE: usize = 2;

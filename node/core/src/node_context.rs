@@ -2,6 +2,7 @@
 //! current time. It also maps keys and shards to groups. It is read-only while a request is served.
 
 use std::cell::Cell;
+use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -38,6 +39,8 @@ pub(crate) struct NodeContext {
     /// The routes to the peers that this node cannot reach directly.
     pub(crate) routes: Arc<PeerRoutes>,
     pub(crate) link_delays: LinkDelays,
+    /// The sizes of the keyspaces that have a quota, by lineage, as the driver last measured them.
+    pub(crate) keyspace_bytes: Arc<BTreeMap<KeyspaceId, u64>>,
     /// The nodes, including this one, that have reported a shortage of disk space.
     pub(crate) disk_conditions: UnhealthyNodes,
     /// The current time, as passed by the driver (the server or the simulator) with its latest call

@@ -172,6 +172,7 @@ impl Core {
                 self.report_stored(id);
                 finished.reads.extend(self.finish_local_reads(id));
             }
+            self.tracker.report_waits(finished.lock_waits);
             let responses = ReadyResponses {
                 outcomes: finished.outcomes,
                 reads: finished.reads,

@@ -108,6 +108,7 @@ impl World {
         // The simulation has no watchers to notify.
         out.changed.clear();
         out.read_responders.clear();
+        out.waits.clear();
         // Reuse the allocations of the vectors.
         if self.out.messages.is_empty()
             && self.out.replies.is_empty()

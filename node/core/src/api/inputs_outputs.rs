@@ -14,6 +14,7 @@ use crate::api::node_condition::NodeCondition;
 use crate::api::peer_message::PeerMessage;
 use crate::api::read_levels::{ReadMetadata, ShardSession};
 use crate::api::request::{DriverRequest, Query, ReadLevel, ReadResult, Response};
+use crate::api::request_wait::RequestWait;
 use crate::api::store_validity::StoreValidity;
 use crate::api::transaction::TransactionId;
 use crate::catalog::Catalog;
@@ -101,6 +102,8 @@ pub struct Outputs {
     pub peer_routes: Option<Arc<PeerRoutes>>,
     /// For each entry of `replies` to a read that any replica could serve, the node that served it.
     pub read_responders: Vec<(RequestId, NodeId)>,
+    /// The requests that have begun to wait for something else, in order.
+    pub waits: Vec<(RequestId, RequestWait)>,
     /// Whether the store was found to be rolled back to an old copy. The other cores must receive
     /// this before they learn that the store is valid.
     pub is_rolled_back: bool,

@@ -32,6 +32,7 @@ pub mod redis_script_keys;
 pub mod replica_health;
 pub mod request;
 pub(crate) mod request_origin;
+pub mod request_wait;
 pub mod store_validity;
 pub mod stored_reads;
 pub mod traffic_class;

@@ -192,6 +192,12 @@ impl FeatureLevel {
     /// as `CATALOG_SECTIONS`.
     pub const TRANSACTION_LOG: Self = Self::CATALOG_SECTIONS;
 
+    /// A shard's metadata has the size of its live data.
+    pub const LIVE_BYTES: Self = Self::CATALOG_SECTIONS;
+
+    /// Keyspaces can have size quotas, and users request rate limits.
+    pub const QUOTAS: Self = Self::CATALOG_SECTIONS;
+
     /// The newest level that this release supports.
     pub const NEWEST: Self = Self::CATALOG_SECTIONS;
 

@@ -70,6 +70,8 @@ pub struct LineageRecord {
     pub original_shards: Option<u16>,
     /// Whether keys are assigned to shards by their hash tags.
     pub has_hash_tags: bool,
+    /// The size of the live data at which growing writes are rejected.
+    pub max_bytes: Option<u64>,
 }
 
 /// The record of each lineage.

@@ -19,6 +19,7 @@ pub mod node_failures;
 mod planned_copies;
 pub mod pop_policy;
 pub mod quorum_recovery;
+pub mod quotas;
 pub mod rebuilds;
 pub(crate) mod replication_peers;
 pub mod replication_policy;
@@ -109,6 +110,8 @@ pub struct Catalog {
     pub grants_required: bool,
     /// The groups of `async` keyspaces that have lost writes, by lineage.
     pub losses: BTreeMap<KeyspaceId, KeyspaceLosses>,
+    /// The requests per second that each node accepts from a user, by the user's name.
+    pub user_rates: BTreeMap<String, u32>,
 }
 
 /// The catalog's record of a node.

@@ -407,6 +407,7 @@ fn observe_stages(command: &Command, out: &mut Outputs) {
             | Op::DropLwwLosers { .. }
             | Op::MarkLwwLosers { .. }
             | Op::MarkOpIdsLost { .. }
+            | Op::CountLiveBytes
             | Op::Fence { .. }
             | Op::SealKeepingLeases { .. }
             | Op::Adopt(_)

@@ -59,14 +59,28 @@ impl Group {
         true
     }
 
+    /// Queues an entry that counts more of the records that predate the shard's size, if any are left.
+    fn enqueue_size_count(&mut self) -> bool {
+        let is_uncounted = |meta: &ShardMeta| {
+            meta.feature_level >= FeatureLevel::LIVE_BYTES && !meta.live_bytes.is_complete
+        };
+        let is_due =
+            self.shard().map(Shard::meta).is_some_and(is_uncounted) && self.has_applied_in_term();
+        if is_due {
+            self.enqueue(Op::CountLiveBytes);
+        }
+        is_due
+    }
+
     /// Queues at most one log entry that brings a shard in line with the cluster's metadata: it
-    /// raises the feature level, records a disk loss or sets the conflict policy. Returns whether
-    /// it queued one.
+    /// raises the feature level, records a disk loss, sets the conflict policy or counts old records.
+    /// Returns whether it queued one.
     pub(crate) fn follow_catalog(&mut self, node: &NodeContext) -> bool {
         let keyspace = node.catalog.keyspaces.get(&self.id.keyspace);
         let policy = keyspace.map(|keyspace| node.catalog.conflict_policy(keyspace));
         self.enqueue_level_raise(node.catalog.level)
             || self.enqueue_loss_marker(node.op_id_time())
             || self.enqueue_conflict_policy(policy.unwrap_or_default())
+            || self.enqueue_size_count()
     }
 }

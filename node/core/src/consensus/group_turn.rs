@@ -17,6 +17,7 @@ use raft::eraftpb::Entry;
 use super::group_events::GroupEvent;
 use super::{AppliedOpOutcome, Group, StateMachine};
 use crate::api::inputs_outputs::Outputs;
+use crate::api::request_wait::RequestWait;
 use crate::api::write::ProposalWaiter;
 use crate::catalog::feature_level::FeatureLevel;
 use crate::config::ConfigurableLimits;
@@ -73,6 +74,8 @@ pub(crate) struct FinishedTurn {
     pub(crate) reads: Vec<RequestId>,
     /// This shard's parts of two-phase transactions that were committed or aborted in this turn.
     pub(crate) resolved: Vec<ResolvedTxnPart>,
+    /// The tickets of the writes that have begun or ceased to wait for a lock.
+    pub(crate) lock_waits: Vec<(RequestId, RequestWait)>,
     /// Whether the group has work left for the next event loop turn.
     pub(crate) has_more_work: bool,
 }
@@ -414,6 +417,7 @@ impl Group {
             outcomes: std::mem::take(&mut self.outcomes),
             reads: self.reads.release_reads(self.machine.applied()),
             resolved: self.take_resolved(),
+            lock_waits: std::mem::take(&mut self.lock_waits),
             has_more_work: self.has_work(),
         }
     }
@@ -464,6 +468,7 @@ fn op_waiter(op: &Op) -> Option<ProposalWaiter> {
         | Op::DropLwwLosers { .. }
         | Op::MarkLwwLosers { .. }
         | Op::MarkOpIdsLost { .. }
+        | Op::CountLiveBytes
         | Op::Fence { .. }
         | Op::SealKeepingLeases { .. }
         | Op::Adopt(_)

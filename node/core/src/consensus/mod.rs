@@ -102,6 +102,7 @@ use crate::api::catch_up::GroupBacklogs;
 use crate::api::node_condition::UnhealthyNodes;
 use crate::api::peer_message::PeerMessage;
 use crate::api::request::{GroupStatus, RejectReasons, ShardKeyStats};
+use crate::api::request_wait::RequestWait;
 use crate::catalog::zone_copies::Fill;
 use crate::config::{BugSwitch, CoreConfig};
 use crate::control::ControlCommand;
@@ -151,6 +152,8 @@ pub(crate) struct Group {
     queue: Vec<Op>,
     /// Writes that are blocked by the locks of prepared transactions.
     blocked_writes: Vec<WriteOp>,
+    /// The tickets of the writes that have entered or left `blocked_writes` in this turn.
+    lock_waits: Vec<(RequestId, RequestWait)>,
     control_queue: Vec<ControlCommand>,
     /// Writes replicated from other zones, which are proposed to Raft gradually.
     pub(crate) merges: MergeQueue,
@@ -286,6 +289,7 @@ impl Group {
             merges: MergeQueue::default(),
             unlogged_commands: VecDeque::new(),
             blocked_writes: Vec::new(),
+            lock_waits: Vec::new(),
             proposal_cache: ProposalCache::default(),
             reads: ReadIndexQueue::default(),
             ready: None,
@@ -530,6 +534,8 @@ impl Group {
                 keys: meta.keys,
                 conflicts: meta.conflicts,
                 written: meta.received.get(meta.incarnation),
+                live_bytes: meta.live_bytes.total,
+                is_size_complete: meta.live_bytes.is_complete,
             }),
             rejections: RejectReasons::default(),
             lease_grace_until_ms: None,

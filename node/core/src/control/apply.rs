@@ -78,8 +78,8 @@ pub(super) fn apply(catalog: &mut Catalog, op: ControlOp) -> Result<Response, Er
         ControlOp::Verdict(verdict) => node_failures::apply_verdict(catalog, verdict),
         ControlOp::ReplaceReplica(plan) => replica_replacement::start_replacement(catalog, plan),
         ControlOp::RequireGrants(required) => catalog.grants_required = required,
-        // Unreachable: users are stored outside the catalog, and the caller handles this command.
-        ControlOp::Users(_) => {}
+        // Unreachable: users are stored outside the catalog, and the caller handles these commands.
+        ControlOp::Users(_) | ControlOp::SetQuota(_) => {}
     }
     Ok(ACK)
 }

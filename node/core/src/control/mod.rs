@@ -23,6 +23,7 @@ mod node_failures;
 mod nodes;
 mod promote;
 mod quorum_recovery;
+mod quotas;
 mod replica_balancing;
 mod replica_placement;
 mod replica_replacement;
@@ -47,6 +48,7 @@ use crate::api::request::{KeyspaceChange, Response, WanChange};
 use crate::api::users::UsersRequest;
 use crate::api::write::ProposalWaiter;
 use crate::catalog::feature_level::FeatureLevel;
+use crate::catalog::quotas::QuotaChange;
 use crate::catalog::users::Users;
 use crate::catalog::{Catalog, GroupReport};
 use crate::config::InjectedBugs;
@@ -176,6 +178,8 @@ pub(crate) enum ControlOp {
     BootstrapRecord(Vec<u8>),
     /// Makes every node require grants, or leaves that to each node's own setting again.
     RequireGrants(bool),
+    /// Sets or removes a size quota or a rate limit.
+    SetQuota(QuotaChange),
 }
 
 impl ControlOp {
@@ -285,7 +289,11 @@ impl ControlState {
             return Ok((command.waiter, self.change_users(*request)));
         }
         let mut catalog = Catalog::clone(&self.catalog);
-        let result = apply::apply(&mut catalog, command.op);
+        let result = if let ControlOp::SetQuota(change) = command.op {
+            quotas::apply(&mut catalog, &self.users, change)
+        } else {
+            apply::apply(&mut catalog, command.op)
+        };
         self.set_catalog(catalog);
         Ok((command.waiter, result))
     }
@@ -341,6 +349,9 @@ impl ControlState {
         let mut users = Users::clone(&self.users);
         users::apply_request(&mut users, &self.catalog, request)?;
         self.set_users(users);
+        if let Some(catalog) = quotas::without_deleted_users(&self.catalog, &self.users) {
+            self.set_catalog(catalog);
+        }
         Ok(Response::UsersChanged(self.users.revision))
     }
 

@@ -20,6 +20,8 @@ const GRANTS_REQUIRED: u16 = 1;
 const ZONE_COPIES: u16 = 2;
 const HASH_TAGS: u16 = 3;
 const LOSSES: u16 = 4;
+const SIZE_QUOTAS: u16 = 5;
+const USER_RATES: u16 = 6;
 
 /// The encoded sections of a catalog, by number.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -36,6 +38,11 @@ impl CatalogSections {
             .column(|record| record.has_hash_tags.then_some(()));
         sections.insert(HASH_TAGS, &tagged.into_keys().collect::<Vec<_>>());
         sections.insert(LOSSES, &catalog.losses);
+        sections.insert(
+            SIZE_QUOTAS,
+            &catalog.lineages.column(|record| record.max_bytes),
+        );
+        sections.insert(USER_RATES, &catalog.user_rates);
         sections
     }
 
@@ -53,6 +60,10 @@ impl CatalogSections {
                     }
                 }
                 LOSSES => catalog.losses = record::decode_body(bytes)?,
+                SIZE_QUOTAS => catalog
+                    .lineages
+                    .set_column(record::decode_body(bytes)?, |record| &mut record.max_bytes),
+                USER_RATES => catalog.user_rates = record::decode_body(bytes)?,
                 unknown => {
                     return Err(RecordError::body(format!(
                         "the catalog has section {unknown}, which a newer release wrote; run that release"

@@ -11,6 +11,7 @@ use crate::api::request::{KeyspaceAlter, KeyspaceChange, KeyspaceCreate};
 use crate::api::users::UsersRequest;
 use crate::catalog::GroupReport;
 use crate::catalog::feature_level::FeatureLevel;
+use crate::catalog::quotas::QuotaChange;
 use crate::control::{ControlOp, FailureVerdict, MirrorMovePlan, ReplacementPlan};
 use crate::ids::{GroupId, KeyspaceId, NodeId, ReplicaId};
 
@@ -84,6 +85,7 @@ pub(crate) enum WireOp {
     ReplaceReplica(ReplacementPlan),
     BootstrapRecord(Vec<u8>),
     RequireGrants(bool),
+    SetQuota(QuotaChange),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -118,6 +120,7 @@ macro_rules! convert_op {
             ReplaceReplica(plan)
             BootstrapRecord(record)
             RequireGrants(required)
+            SetQuota(change)
         ], $($arms)* }
     };
     (@match $op:expr, $from:ident => $to:ident, [$($variant:ident $fields:tt)*], $($arms:tt)*) => {

@@ -21,6 +21,7 @@ use crate::api::transaction::{Transaction, ViewHandle};
 use crate::api::transaction_log::LogQuery;
 use crate::api::users::UsersRequest;
 use crate::catalog::GroupReport;
+use crate::catalog::quotas::QuotaChange;
 use crate::ids::{GroupId, KeyspaceId, ShardId};
 
 encode_as!(Request, WireRequest<'_>);
@@ -105,6 +106,7 @@ pub(crate) enum WireRequest<'a> {
         since_ms: u64,
     },
     TransactionLog(LogQuery),
+    SetQuota(QuotaChange),
 }
 
 /// The requests of backups and restores, both to shards and to the control group.
@@ -213,6 +215,7 @@ fn encode_control_request(request: ControlRequest) -> WireRequest<'static> {
         ControlRequest::Nodes(request) => WireRequest::Nodes(request),
         ControlRequest::Users(request) => WireRequest::Users(request),
         ControlRequest::Wan(change) => WireRequest::SetWan(Box::new(change.into())),
+        ControlRequest::SetQuota(change) => WireRequest::SetQuota(change),
         ControlRequest::UpgradeFinish => WireRequest::UpgradeFinish,
         ControlRequest::GroupReport {
             group,
@@ -293,6 +296,7 @@ impl From<WireRequest<'_>> for Request {
             Wire::KeyspaceDelete { name } => ControlRequest::KeyspaceDelete { name }.into(),
             Wire::Nodes(request) => ControlRequest::Nodes(request).into(),
             Wire::Users(request) => ControlRequest::Users(request).into(),
+            Wire::SetQuota(change) => ControlRequest::SetQuota(change).into(),
             Wire::UpgradeFinish => ControlRequest::UpgradeFinish.into(),
             Wire::GroupReport {
                 group,

@@ -20,9 +20,12 @@ const WITH_MEMBERS: u8 = 9;
 const WITH_DELETIONS: u8 = 10;
 const WITH_CONFLICTS: u8 = 11;
 const WITH_TIMES: u8 = 12;
+const WITH_LIVE_BYTES: u8 = 13;
 
 fn format_at(level: FeatureLevel) -> u8 {
-    if level >= FeatureLevel::AGREED_TIME {
+    if level >= FeatureLevel::LIVE_BYTES {
+        WITH_LIVE_BYTES
+    } else if level >= FeatureLevel::AGREED_TIME {
         WITH_TIMES
     } else if level >= FeatureLevel::COUNTERS {
         WITH_CONFLICTS
@@ -48,11 +51,12 @@ impl LeveledRecord for ShardMeta {
         body.put_since(WITH_CONFLICTS, &self.increment_floor_ms);
         body.put_since(WITH_TIMES, &self.lww_since_ms);
         body.put_since(WITH_TIMES, &self.ops_lost_before_ms);
+        body.put_since(WITH_LIVE_BYTES, &self.live_bytes);
         body.finish()
     }
 
     fn from_record(record: &[u8]) -> Result<(RecordHeader, Self), RecordError> {
-        let (header, mut body) = BodyReader::new(record, OLDEST..=WITH_TIMES)?;
+        let (header, mut body) = BodyReader::new(record, OLDEST..=WITH_LIVE_BYTES)?;
 
         let mut meta = Self::from(body.take::<ShardMetaBase<'_>>()?);
         meta.feature_level = body.take_since(WITH_LEVEL)?;
@@ -62,6 +66,7 @@ impl LeveledRecord for ShardMeta {
         meta.increment_floor_ms = body.take_since(WITH_CONFLICTS)?;
         meta.lww_since_ms = body.take_since(WITH_TIMES)?;
         meta.ops_lost_before_ms = body.take_since(WITH_TIMES)?;
+        meta.live_bytes = body.take_since(WITH_LIVE_BYTES)?;
 
         body.finish()?;
         Ok((header, meta))

@@ -26,6 +26,7 @@ use az::SaturatingAs;
 use super::zone_progress::ZoneReplicationProgress;
 use crate::api::request::Request;
 use crate::api::request_origin::RequestOrigin;
+use crate::api::request_wait::RequestWait;
 use crate::catalog::replication_policy::OnLagExceeded;
 use crate::consensus::Group;
 use crate::error::Error;
@@ -110,7 +111,10 @@ impl LagThrottle {
         }
         let is_full = self.queue.len() >= THROTTLED_WRITES_MAX;
         match self.on_breach {
-            OnLagExceeded::Throttle if !is_full => self.queue.push_back((routed, request)),
+            OnLagExceeded::Throttle if !is_full => {
+                tracker.report_wait(routed.origin, RequestWait::Throttle);
+                self.queue.push_back((routed, request));
+            }
             OnLagExceeded::Throttle | OnLagExceeded::Reject => {
                 tracker.respond(routed.origin, Err(self.rate_limit_error()));
             }

@@ -28,6 +28,7 @@ impl Core {
                 ControlOp::RestoreEnd { keyspace, abort }
             }
             ControlRequest::Users(request) => ControlOp::Users(request),
+            ControlRequest::SetQuota(change) => ControlOp::SetQuota(change),
             ControlRequest::Wan(change) => ControlOp::Wan {
                 change,
                 nonce: self.rng.random(),

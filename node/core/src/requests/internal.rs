@@ -8,7 +8,6 @@
 use meridian_causal::OpId;
 
 use crate::api::internal_requests::{InternalRequest, MirrorFetch, PrepareRequest};
-use crate::api::node_condition::needs_disk_space;
 use crate::api::request::{ControlRequest, Request, Response};
 use crate::api::request_origin::{RequestOrigin, Requester};
 use crate::api::transaction::{TransactionId, TxnDecision};
@@ -416,8 +415,7 @@ fn propose_prepare(
     otherwise_parts: Option<u16>,
 ) {
     let actions = prepare.part.then.iter().chain(&prepare.part.otherwise);
-    let needs_space = needs_disk_space(actions);
-    if !admit_transaction(proposer.group(), node, tracker, routed, needs_space) {
+    if !admit_transaction(proposer.group(), node, tracker, routed, actions) {
         return;
     }
     let reason = WaitReason::Write(proposer.id(), prepare.op_id, 1);

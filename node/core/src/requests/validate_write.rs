@@ -3,9 +3,12 @@
 
 use meridian_causal::{AddCondition, Content, MapChange, MemberAction, MemberOp};
 
+use super::size_quota;
 use crate::api::lease::LeaseRef;
 use crate::api::map_validation::{check_fields, check_unreserved};
+use crate::api::node_condition::needs_disk_space;
 use crate::api::request::Write;
+use crate::api::transaction::TransactionAction;
 use crate::api::write::WriteIntent;
 use crate::catalog::Mode;
 use crate::consensus::access_preconditions::AccessKind;
@@ -91,23 +94,37 @@ pub(crate) fn check_writable(
             check(false)
         }
         checked => checked,
-    }
+    }?;
+
+    size_quota::check(node, group.id, &write.key, &write.content, &write.intent)
 }
 
 /// Returns whether a transaction, or one part of it, may be proposed. If not, sends the error
 /// response.
-pub(crate) fn admit_transaction(
+pub(crate) fn admit_transaction<'a>(
     group: &Group,
     node: &NodeContext,
     tracker: &mut RequestTracker,
     routed: &RoutedRequest,
-    needs_space: bool,
+    mut actions: impl Iterator<Item = &'a TransactionAction> + Clone,
 ) -> bool {
     let access = AccessKind::Write {
-        needs_space,
+        needs_space: needs_disk_space(actions.clone()),
         depends_on_prior_state: true,
     };
-    let checked = group.check_preconditions(node, access);
+    let check_quota = |action: &TransactionAction| match action {
+        TransactionAction::Get { .. } => Ok(()),
+        TransactionAction::Write {
+            key,
+            content,
+            intent,
+            ..
+        } => size_quota::check(node, group.id, key, content, intent),
+    };
+
+    let checked = group
+        .check_preconditions(node, access)
+        .and_then(|()| actions.try_for_each(check_quota));
     let is_admitted = checked.is_ok();
     if let Err(error) = checked {
         tracker.respond(routed.origin, Err(error));

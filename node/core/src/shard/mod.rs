@@ -322,6 +322,7 @@ impl Applier<'_, '_, '_> {
             Op::DropLwwLosers { keys } => self.drop_losers(keys)?,
             Op::MarkLwwLosers { keys } => self.start_loser_retention(keys)?,
             Op::MarkOpIdsLost { before_ms } => self.mark_op_ids_lost(*before_ms),
+            Op::CountLiveBytes => self.count_live_bytes()?,
             Op::Fence {
                 incarnation,
                 stage: fence,

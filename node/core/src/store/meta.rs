@@ -119,6 +119,28 @@ pub struct ShardMeta {
     /// time may still have taken effect: on a disk that was lost, or after the copy from which this
     /// store was restored had been made. Stored from feature level 10 on.
     pub ops_lost_before_ms: u64,
+    /// The size of the live data. Stored from feature level 12 on.
+    pub live_bytes: LiveBytes,
+}
+
+/// The size of a shard's live keys and values (`shard::records::live_bytes`).
+///
+/// Invariant: `total` is the sum over the records that [`LiveBytes::includes`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LiveBytes {
+    /// The size of the counted records.
+    pub total: u64,
+    /// Whether all records are counted. Those of earlier releases are counted gradually, in key order.
+    pub is_complete: bool,
+    /// Until then, the first key that is not counted.
+    pub counted_to: Vec<u8>,
+}
+
+impl LiveBytes {
+    /// Returns whether the record of a key or subkey is part of the total.
+    pub fn includes(&self, name: &[u8]) -> bool {
+        self.is_complete || name < self.counted_to.as_slice()
+    }
 }
 
 /// The state of a shard's deletion log, which lists removed keys for incremental backups
@@ -216,6 +238,7 @@ impl ShardMeta {
             increment_floor_ms: 0,
             lww_since_ms: 0,
             ops_lost_before_ms: 0,
+            live_bytes: LiveBytes::default(),
         }
     }
 

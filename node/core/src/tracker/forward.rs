@@ -21,6 +21,7 @@ use crate::api::request::{
     ControlRequest, LocalRequest, Query, Read, ReadLevel, Request, Response, ShardRequest,
 };
 use crate::api::request_origin::RequestOrigin;
+use crate::api::request_wait::RequestWait;
 use crate::error::{EffectStatus, Error};
 use crate::ids::{GroupId, NodeId, RequestId};
 use crate::limits::{MULTI_ZONE_WAIT_MS_MAX, RESPONSE_MARGIN_MS};
@@ -119,6 +120,7 @@ impl RequestTracker {
         waiter: Waiter,
     ) {
         let deadline_ms = waiter.deadline_ns.saturating_sub(node.now.mono_ns) / MS;
+        self.report_wait(waiter.origin, RequestWait::Forwarded(to));
         if let Some(id) = self.register_waiter(waiter) {
             self.push_request(to, id, deadline_ms, request);
         }

@@ -27,6 +27,7 @@ use crate::api::internal_requests::InternalRequest;
 use crate::api::peer_message::PeerMessage;
 use crate::api::request::{Read, ReadResult, Request, Response};
 use crate::api::request_origin::RequestOrigin;
+use crate::api::request_wait::RequestWait;
 use crate::api::transaction::TransactionId;
 use crate::config::ConfigurableLimits;
 use crate::error::Error;
@@ -142,6 +143,22 @@ impl RequestTracker {
                 let result = Box::new(result);
                 let message = PeerMessage::ForwardResponse { id, result };
                 self.out.messages.push((node, message));
+            }
+        }
+    }
+
+    /// Reports to the driver what a request waits for, if it is one of the driver's.
+    pub(crate) fn report_wait(&mut self, origin: RequestOrigin, wait: RequestWait) {
+        if let RequestOrigin::Driver(id) = origin {
+            self.out.waits.push((id, wait));
+        }
+    }
+
+    /// Like [`Self::report_wait`], for registered waiters.
+    pub(crate) fn report_waits(&mut self, waits: Vec<(RequestId, RequestWait)>) {
+        for (ticket, wait) in waits {
+            if let Some(waiter) = self.waiters.get(ticket) {
+                self.report_wait(waiter.origin, wait);
             }
         }
     }

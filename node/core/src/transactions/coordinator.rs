@@ -28,7 +28,6 @@ use rand::Rng;
 
 use crate::api::inputs_outputs::CrashPoint;
 use crate::api::internal_requests::{InternalRequest, InternalResponse};
-use crate::api::node_condition::needs_disk_space;
 use crate::api::request::Response;
 use crate::api::stored_reads::retry_part;
 use crate::api::transaction::{
@@ -87,9 +86,9 @@ impl Core {
 
     /// Proposes a single-shard transaction as one log entry. Any other starts a two-phase commit.
     pub(super) fn start_commit(&mut self, routed: RoutedRequest, transaction: Transaction) {
-        let needs_space = needs_disk_space(transaction.then.iter().chain(&transaction.otherwise));
+        let actions = transaction.then.iter().chain(&transaction.otherwise);
         let can_begin = self.with_group(routed.group, |replica, node, tracker| {
-            admit_transaction(&replica.group, node, tracker, &routed, needs_space)
+            admit_transaction(&replica.group, node, tracker, &routed, actions)
         });
         if !can_begin {
             return;

@@ -8,6 +8,7 @@ use crate::api::node_requests::NodeRequest;
 use crate::api::users::UsersRequest;
 use crate::catalog::GroupReport;
 use crate::catalog::feature_level::FeatureLevel;
+use crate::catalog::quotas::QuotaChange;
 use crate::ids::{GroupId, KeyspaceId};
 
 /// A request to change the cluster's metadata.
@@ -33,6 +34,8 @@ pub enum ControlRequest {
     Users(Box<UsersRequest>),
     /// Changes regions or a bandwidth cap.
     Wan(WanChange),
+    /// Sets or removes a size quota or a rate limit.
+    SetQuota(QuotaChange),
     /// Raises the cluster's feature level to that of the new release, which every node must run
     /// from now on.
     UpgradeFinish,
@@ -67,6 +70,7 @@ impl ControlRequest {
             Self::Nodes(request) => request.required_level(),
             Self::Users(_) => FeatureLevel::USERS,
             Self::Wan(_) => FeatureLevel::WAN,
+            Self::SetQuota(_) => FeatureLevel::QUOTAS,
             // An upgrade is checked against the nodes' releases instead, and the sender of a report
             // checks the level of that report.
             Self::UpgradeFinish

@@ -139,6 +139,10 @@ pub struct ShardKeyStats {
     pub conflicts: u64,
     /// The total number of client writes that the group has accepted.
     pub written: u64,
+    /// The size of the live keys and values.
+    pub live_bytes: u64,
+    /// Whether `live_bytes` includes the records that an earlier release wrote.
+    pub is_size_complete: bool,
 }
 
 /// The reasons why a group currently rejects writes or reads, as returned by

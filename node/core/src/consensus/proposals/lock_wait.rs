@@ -1,6 +1,7 @@
 //! Holds writes that are blocked by a prepared transaction. They wait at the leader, and are
 //! proposed again when a transaction is resolved.
 
+use crate::api::request_wait::RequestWait;
 use crate::consensus::{AppliedOpOutcome, Group};
 use crate::log::command::{Op, WriteOp, WriteOutcome};
 use crate::shard::ResolvedTxnPart;
@@ -24,6 +25,7 @@ impl Group {
         for op in blocked {
             let is_own_request = op.waiter.node == self.replica.node() && self.is_leader();
             if is_own_request && self.blocked_writes.len() < BLOCKED_WRITES_MAX {
+                self.lock_waits.push((op.waiter.ticket, RequestWait::Lock));
                 self.blocked_writes.push(op);
             } else {
                 self.outcomes.push(AppliedOpOutcome::Write(
@@ -46,6 +48,10 @@ impl Group {
             std::mem::take(&mut self.blocked_writes)
         };
         if self.is_leader() {
+            let resumed = blocked
+                .iter()
+                .map(|op| (op.waiter.ticket, RequestWait::Quorum));
+            self.lock_waits.extend(resumed);
             self.queue.extend(blocked.into_iter().map(Op::Write));
         }
         resolved

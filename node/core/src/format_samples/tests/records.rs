@@ -167,6 +167,12 @@ fn catalog_sections(records: &mut Records) {
             .update(generate(0), |record| record.has_hash_tags = true);
     });
     records.catalog_section(4, |catalog| catalog.losses = generate(0));
+    records.catalog_section(5, |catalog| {
+        catalog
+            .lineages
+            .set_column(generate(0), |record| &mut record.max_bytes);
+    });
+    records.catalog_section(6, |catalog| catalog.user_rates = generate(0));
 }
 
 /// Returns a catalog with all the fields that `level` stores, apart from the sections.
@@ -220,6 +226,9 @@ fn shard_meta_at(level: FeatureLevel) -> ShardMeta {
     if level >= FeatureLevel::AGREED_TIME {
         meta.lww_since_ms = 121;
         meta.ops_lost_before_ms = 122;
+    }
+    if level >= FeatureLevel::LIVE_BYTES {
+        meta.live_bytes = generate(123);
     }
     meta
 }

@@ -80,6 +80,7 @@ fn check_other_enums(file: &mut SampleFile) {
         error::Error,
         format::control_op::RestoreOp,
         format::control_op::WireOp,
+        catalog::quotas::QuotaChange,
         format::keyspace_change::WireWanChange,
         format::request::WireBackupRequest<'static>,
         format::request::WireRequest<'static>,

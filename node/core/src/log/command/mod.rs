@@ -355,6 +355,9 @@ pub enum Op {
     /// Like [`Op::Prepare`], if the `otherwise` branch writes another number of shards, which is the
     /// second field. Requires feature level `WRITTEN_PARTS`.
     PrepareBranches(Box<PrepareOp>, u16),
+    /// Adds a page of an earlier release's records to the shard's size (`shard::records::live_bytes`).
+    /// Requires feature level `LIVE_BYTES`.
+    CountLiveBytes,
 }
 
 /// A stage in fencing off the writes of a zone that is permanently lost.

@@ -63,6 +63,7 @@ impl Op {
             | Self::Backup(_)
             | Self::SetConflictPolicy(_)
             | Self::MarkOpIdsLost { .. }
+            | Self::CountLiveBytes
             | Self::Fence { .. }
             | Self::Resolve(_) => 0,
             Self::Degrade { zones } => zones.len() * DOT_BYTES,

@@ -1,6 +1,7 @@
 //! On each tick, measures the replication lag of groups whose keyspace has a lag bound, and
 //! dispatches the throttled writes that may proceed. The policy is in `leader::lag_throttle`.
 
+use crate::api::request_wait::RequestWait;
 use crate::core::Core;
 use crate::ids::GroupId;
 use crate::leader::lag_throttle::lag_bound;
@@ -39,6 +40,7 @@ impl Core {
             .backpressure
             .release_queued(now, &mut self.tracker)
         {
+            self.tracker.report_wait(routed.origin, RequestWait::Quorum);
             if breached {
                 self.dispatch_at_leader(routed, request);
             } else {

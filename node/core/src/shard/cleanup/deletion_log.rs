@@ -79,6 +79,7 @@ impl Applier<'_, '_, '_> {
         if had_transaction_log {
             return Ok(());
         }
+        self.count_live_bytes()?;
         self.note_unlogged_writes(&VersionVector::new(), &self.meta.received.clone())
     }
 

@@ -9,4 +9,5 @@ pub(super) mod collection_reader;
 pub(crate) mod damaged_values;
 pub(super) mod indexed_members;
 pub mod key_reader;
+pub(crate) mod live_bytes;
 pub mod versions;

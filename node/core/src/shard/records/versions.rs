@@ -12,6 +12,7 @@ use meridian_causal::{Dot, NEVER_MS, Sibling, SiblingDedup, SiblingSet, Subkey};
 use meridian_storage::Read;
 
 use super::damaged_values::DamagedValues;
+use super::live_bytes;
 use crate::error::Error;
 use crate::shard::applier::{Applier, LoadedKey};
 use crate::store::keys::{
@@ -131,6 +132,7 @@ pub fn scan(
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(in crate::shard) struct IndexContribution {
     is_live: bool,
+    live_bytes: usize,
     /// Whether the key is in the index of keys with conflicts. Here siblings count as duplicates
     /// only if they have the same op id (idempotency key), at every feature level. Readers of the
     /// index must therefore skip keys whose siblings have equal content.
@@ -156,6 +158,7 @@ impl IndexContribution {
         };
         Self {
             is_live: is_key && (is_live || is_map),
+            live_bytes: live_bytes::of_record(name, set),
             is_conflict: is_key
                 && is_live
                 && (is_map || set.is_conflict_by(SiblingDedup::Operation)),
@@ -342,6 +345,14 @@ impl Applier<'_, '_, '_> {
             before.tombstones.len(),
             after.tombstones.len(),
         );
+        if self.meta.live_bytes.includes(key) {
+            adjust_total(
+                &mut self.meta.live_bytes.total,
+                before.live_bytes,
+                after.live_bytes,
+            );
+        }
+
         if before.is_conflict != after.is_conflict {
             let store_key = ConflictKey::encode(self.prefix, key);
             if after.is_conflict {

@@ -14,6 +14,7 @@ mod damaged_values;
 mod determinism;
 mod expiry;
 mod leases;
+mod live_bytes;
 mod lww;
 mod lww_reads;
 mod maps;
@@ -408,6 +409,7 @@ impl TestZone {
 
     /// Asserts that the shard's indexes and totals match its records.
     fn check(&self) {
+        assert_eq!(self.meta().live_bytes.total, live_bytes::recount(self));
         corruption::check_indexes(self);
     }
 }

@@ -11,6 +11,7 @@ use super::{PinnedView, ViewTable};
 use crate::api::backup::BackupSelection;
 use crate::api::inputs_outputs::{PinnedSnapshot, SyncReadStep};
 use crate::api::request::{Query, Read};
+use crate::api::request_wait::RequestWait;
 use crate::api::transaction::{TransactionComparison, TransactionId, TxnDecision};
 use crate::consensus::Group;
 use crate::consensus::access_preconditions::AccessKind;
@@ -167,6 +168,7 @@ impl ViewTable {
             applied: 0,
         };
         self.blocked.insert(ticket, blocked);
+        tracker.report_wait(routed.origin, RequestWait::Lock);
         None
     }
 
@@ -225,6 +227,7 @@ impl ViewTable {
             applied,
         };
         self.blocked.insert(ticket, blocked);
+        tracker.report_wait(waiter.origin, RequestWait::Lock);
         tracker.waiters.put_back(ticket, waiter);
         None
     }
