@@ -1,7 +1,7 @@
 //! Meridian's gRPC API: kv.v1 (clients), admin.v1 (operators) and peer.v1 (between nodes).
 //!
-//! The messages are generated from `proto/**/*.proto`. The hand-written modules [`retry`] and
-//! [`routing`] hold the logic on which clients and nodes must also agree. Field numbers are never
+//! The messages are generated from `proto/**/*.proto`. The hand-written modules [`retry`],
+//! [`routing`] and [`trace`] hold the logic on which clients and nodes must also agree. Field numbers are never
 //! reused, and fields are never renamed.
 
 /// The API for reading and writing data.
@@ -35,6 +35,7 @@ pub mod peer {
 mod members;
 pub mod retry;
 pub mod routing;
+pub mod trace;
 mod write_levels;
 
 /// The metadata key with which a kv.v1 call specifies the largest response that the client accepts,
