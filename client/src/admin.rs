@@ -13,6 +13,7 @@ use meridian_proto::admin::v1::backups_client::BackupsClient;
 use meridian_proto::admin::v1::diagnostics_client::DiagnosticsClient;
 use meridian_proto::admin::v1::nodes_client::NodesClient;
 use meridian_proto::admin::v1::transactions_client::TransactionsClient;
+use meridian_proto::admin::v1::usage_client::UsageClient;
 use meridian_proto::admin::v1::users_client::UsersClient;
 use tonic::{Request, Response, Status};
 use tonic_health::pb::HealthCheckRequest;
@@ -221,6 +222,21 @@ impl NodeAdmin {
     calls! { TransactionsClient:
         /// Lists the transactions of an `async` keyspace that the loss of a zone has left incomplete.
         read torn_transactions = torn: TornRequest => TornResponse;
+    }
+
+    calls! { UsageClient:
+        /// Returns the size of each keyspace.
+        read keyspace_sizes = sizes: SizesRequest => SizesResponse;
+        /// Returns the busiest keyspaces, shards, keys and clients of the cluster.
+        read top = top: TopRequest => TopResponse;
+        /// Returns the latest slow requests of the cluster.
+        read slow_log = slow_log: SlowLogRequest => SlowLogResponse;
+        /// Sets or removes the size quota of a keyspace.
+        invoke keyspace_max_size = set_max_size: MaxSizeRequest => LimitResponse;
+        /// Sets or removes the request rate limit of a user.
+        invoke user_rate_limit = set_rate_limit: RateLimitRequest => LimitResponse;
+        /// Lists the request rate limits.
+        read user_rate_limits = rate_limits: RateLimitsRequest => RateLimitsResponse;
     }
 
     calls! { UsersClient:

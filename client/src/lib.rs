@@ -102,6 +102,7 @@ mod session;
 mod sync_failover;
 mod tokens_and_op_ids;
 mod topology_discovery;
+mod trace;
 mod transaction;
 mod unary_calls;
 mod update;
@@ -128,6 +129,7 @@ pub use results::{MirrorStamp, Page, Receipt, ServedBy, Sibling, Versions, Writt
 pub use scan::Scan;
 pub use session::Session;
 pub use tokens_and_op_ids::{Context, OpId, Revision, SessionToken, TokenError};
+pub use trace::Traceparent;
 pub use transaction::{
     Action, ActionOutcome, Committed, Compare, KeyRange, Transaction, TransactionOutcome, Txn,
     TxnOptions, View,

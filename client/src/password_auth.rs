@@ -14,7 +14,7 @@ use crate::verified_channel::VerifiedChannel;
 pub(crate) type AuthenticatedChannel = InterceptedService<VerifiedChannel, LoginInterceptor>;
 
 /// A gRPC interceptor that adds a user name and password to every call, as an `authorization`
-/// header. The default adds no header.
+/// header. The default adds none. It also adds the task's `traceparent`.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LoginInterceptor(Option<MetadataValue<Ascii>>);
 
@@ -45,6 +45,11 @@ impl Interceptor for LoginInterceptor {
             request
                 .metadata_mut()
                 .insert("authorization", value.clone());
+        }
+        if let Some(value) = crate::trace::current().and_then(|text| text.parse().ok()) {
+            request
+                .metadata_mut()
+                .insert(meridian_proto::trace::TRACEPARENT_KEY, value);
         }
         Ok(request)
     }

@@ -123,8 +123,10 @@ reasons! {
     /// The shard was started from an outdated copy of its data, and rejects the request until it
     /// has recovered.
     QUARANTINED,
-    /// Replication lag exceeds the keyspace's `--max-lag`, or parallel reads have reached the
-    /// node's bandwidth limit.
+    /// The keyspace has reached its size quota, and the write would add to it.
+    QUOTA_EXCEEDED,
+    /// The user has exceeded its request rate, replication lag exceeds the keyspace's `--max-lag`, or
+    /// parallel reads have reached the node's bandwidth limit.
     RATE_LIMITED,
     /// An earlier attempt applied the write, but its result, such as a counter's value, is not available.
     RESULT_LOST,

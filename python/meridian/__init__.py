@@ -42,6 +42,7 @@ from .levels import Level, ReadLevel, WriteLevel, bounded, zones
 from .locks import Lock
 from .parts import Part, Parts, Row
 from .results import Change, Entry, Key, Ready, Reset, Shown, Sibling, Written
+from .tracing import trace
 from .transactions import Transaction, View
 from .updates import Put
 
@@ -99,5 +100,6 @@ __all__ = [
     "Written",
     "bounded",
     "connect",
+    "trace",
     "zones",
 ]

@@ -13,6 +13,9 @@ Facts = Dict[str, Any]
 
 VERSION: str
 
+class Trace:
+    def __init__(self, traceparent: str) -> None: ...
+
 class Wakeups:
     def fileno(self) -> int: ...
     def take(self) -> Set[int]: ...

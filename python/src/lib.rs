@@ -38,6 +38,7 @@ mod result_feed;
 mod results;
 mod runtime;
 mod snapshot_view;
+mod trace;
 mod transaction;
 mod update;
 mod waker;
@@ -65,6 +66,8 @@ mod _native {
     use super::result_feed::Feed;
     #[pymodule_export]
     use super::snapshot_view::{View, open_view};
+    #[pymodule_export]
+    use super::trace::Trace;
     #[pymodule_export]
     use super::transaction::Transaction;
     #[pymodule_export]

@@ -8,7 +8,7 @@
 //! In both cases, connections and timers run on the Tokio runtime. The call does nothing until the
 //! first `wait` or `step`.
 
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -20,6 +20,7 @@ use tokio::time::timeout;
 
 use crate::errors::CallError;
 use crate::runtime::{ProcessLocal, runtime};
+use crate::trace::in_current_trace;
 use crate::waker::Wakeups;
 
 /// Interval at which a blocking call checks for signals. It bounds the time to react to Ctrl-C.
@@ -85,7 +86,8 @@ impl Pending {
         let _context = runtime(py)?.enter();
         let mut future = self.take()?;
         let waker = wakeups.waker(task);
-        match py.detach(|| future.as_mut().poll(&mut Context::from_waker(&waker))) {
+        let traced = in_current_trace(py, future.as_mut())?;
+        match py.detach(|| pin!(traced).poll(&mut Context::from_waker(&waker))) {
             Poll::Ready(result) => Ok(Some((into_py_result(py, result)?,))),
             Poll::Pending => {
                 *locked(&self.0) = Some(ProcessLocal::new(future));
@@ -110,7 +112,7 @@ pub(crate) fn wait_for<T: Send>(
 ) -> PyResult<T> {
     let runtime = runtime(py)?;
     let _context = runtime.enter();
-    let mut future = Box::pin(future);
+    let mut future = Box::pin(in_current_trace(py, future)?);
     loop {
         let slice = async { timeout(SIGNAL_CHECK_INTERVAL, future.as_mut()).await };
         match py.detach(|| runtime.block_on(slice)) {
