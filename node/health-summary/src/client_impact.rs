@@ -33,9 +33,9 @@ pub(crate) fn describe(view: &ClusterView<'_>, first: &Finding) -> String {
                     .iter()
                     .any(|keyspace| keyspace.with_leader < keyspace.groups)
     };
-    let has_redis_rejections = view
-        .statuses()
-        .any(|status| !status.redis_rejections.is_empty());
+    let has_rejections = view.statuses().any(|status| {
+        !status.redis_rejections.is_empty() || !status.keyspaces_over_quota.is_empty()
+    });
     let all_serve = view
         .nodes
         .iter()
@@ -47,7 +47,7 @@ pub(crate) fn describe(view: &ClusterView<'_>, first: &Finding) -> String {
         )
     } else if view.nodes.is_empty() || view.statuses().any(may_delay) {
         "Some requests may be delayed".to_owned()
-    } else if clauses.is_empty() && all_serve && !has_redis_rejections {
+    } else if clauses.is_empty() && all_serve && !has_rejections {
         "Reads and writes are served normally".to_owned()
     } else {
         "Other requests are served normally".to_owned()

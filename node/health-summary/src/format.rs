@@ -71,7 +71,7 @@ pub(crate) fn format_time(at_ms: u64, now_ms: u64) -> String {
 }
 
 /// Formats a size, such as `12 B`, `3.4 KiB` or `6.7 GiB`.
-pub(crate) fn format_bytes(bytes: u64) -> String {
+pub fn format_bytes(bytes: u64) -> String {
     let units = [(1 << 30, "GiB"), (1 << 20, "MiB"), (1 << 10, "KiB")];
     let unit = units.into_iter().find(|(size, _)| bytes >= *size);
     unit.map_or_else(

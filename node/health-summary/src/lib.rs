@@ -32,12 +32,14 @@ mod finding;
 mod format;
 mod node_problems;
 mod quorum_recovery;
+mod quotas;
 mod recovery_commands;
 mod redis_rejections;
 mod store_damage;
 #[cfg(test)]
 mod tests;
 mod unreachable;
+mod usage_text;
 mod witnesses;
 
 use meridian_proto::admin::v1 as pb;
@@ -47,8 +49,10 @@ pub use access_settings::access_mismatches;
 pub use catch_ups::CatchUpSummary;
 use cluster_view::ClusterView;
 pub use finding::{Finding, Runbook, Severity};
+pub use format::format_bytes;
 use format::pluralize;
 pub use recovery_commands::{RETIRE_NEEDS_QUORUM, is_quorum_lost, mirror_to_promote};
+pub use usage_text::{format_client, format_phases};
 
 /// A short description of a cluster's health, with the list of problems behind it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -79,6 +83,7 @@ impl HealthSummary {
             view.nodes.iter().filter_map(|node| node.status),
         ));
         findings.extend(dead_nodes::returned_node_findings(&view));
+        findings.extend(quotas::findings(&view));
         findings.extend(redis_rejections::findings(&view));
         if findings
             .iter()

@@ -98,6 +98,12 @@ fn check_retirement(view: &ClusterView<'_>, zone: &pb::Zone) -> Option<Finding> 
     Some(Finding::warn(problem, advice).with_command(format!("kv zone retire {name}")))
 }
 
+fn with_largest_keyspaces(advice: &str, status: &pb::StatusResponse) -> String {
+    format!("{advice} {}", status.largest_keyspaces)
+        .trim_end()
+        .to_owned()
+}
+
 fn check_disk(status: &pb::StatusResponse) -> Option<Finding> {
     let (fullness, advice) = match &*status.disk {
         "low" => ("nearly full", "Delete keys or add disk space."),
@@ -110,7 +116,7 @@ fn check_disk(status: &pb::StatusResponse) -> Option<Finding> {
     Some(
         Finding::bad(
             format!("The disk of node {} is {fullness}", status.node),
-            advice,
+            &with_largest_keyspaces(advice, status),
         )
         .with_location(&status.node),
     )
@@ -133,7 +139,7 @@ fn check_copy_pause(status: &pb::StatusResponse) -> Option<Finding> {
     (status.disk_free_bytes < status.disk_kept_free_bytes).then(|| {
         let problem = format!("Node {} is short of disk space", status.node);
         let advice = "Splits, alters, restores and replica moves copy no data to it. Delete keys or add disk space.";
-        Finding::warn(problem, advice).with_location(&status.node)
+        Finding::warn(problem, &with_largest_keyspaces(advice, status)).with_location(&status.node)
     })
 }
 

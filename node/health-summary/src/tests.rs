@@ -555,3 +555,11 @@ fn redis_rejections_of_all_nodes_are_summed() {
             "Keyspace carts could not serve 4 Redis commands (POP_NOT_ALLOWED), most recently EVAL. Other requests are served normally.",
         );
 }
+
+#[test]
+fn keyspace_at_its_quota_is_named_once() {
+    let fill = |status: &mut pb::StatusResponse| status.keyspaces_over_quota.push("logs".into());
+    ClusterStatuses::healthy().with("a1", fill).with("b2", fill).expect_text(
+        "Keyspace logs has reached its size quota, and rejects writes that add data. Other requests are served normally.",
+    );
+}
