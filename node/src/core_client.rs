@@ -26,6 +26,7 @@ use crate::cores::{
 use crate::history::{Attempt, AttemptOutcome};
 use crate::links::Links;
 use crate::node_state::NodeState;
+use crate::usage::{PhaseTimer, RequestSource};
 
 /// Extra time to wait for a response after the request's deadline. It is needed because a core
 /// thread reports an expired deadline only on its next timer tick.
@@ -74,11 +75,15 @@ impl CoreClient {
         replies: &Arc<ResponseQueue>,
         timeout: Duration,
     ) -> ResponseTicket {
+        let started = Instant::now();
         ResponseTicket {
             responses: Arc::clone(replies),
             slot,
             kind: call.kind,
-            started: Instant::now(),
+            started,
+            timer: PhaseTimer::start(started),
+            source: RequestSource::current(),
+            request_bytes: 0,
             deadline_ns: self.shared.clock.now().after_ms(millis(timeout)),
             keyspace: call.keyspace,
             shard: call.shard,
@@ -258,12 +263,16 @@ impl CoreClient {
         self.shared
             .metrics
             .record_request(ticket.kind, reason, latency);
+        if ticket.kind.accesses_data() {
+            crate::usage::record_completed(&self.shared, done, latency);
+        }
+
         let left_ns = error.map_or(0, |_| {
             ticket
                 .deadline_ns
                 .saturating_sub(self.shared.clock.now().mono_ns)
         });
-        self.shared.history.record_attempt(&Attempt {
+        self.record_attempt(&Attempt {
             keyspace: ticket.keyspace,
             shard: ticket.shard,
             kind: ticket.kind,
@@ -287,7 +296,7 @@ impl CoreClient {
         self.shared
             .metrics
             .record_request(kind, reason, Duration::ZERO);
-        self.shared.history.record_attempt(&Attempt {
+        self.record_attempt(&Attempt {
             keyspace,
             shard: ShardId(0),
             kind,
@@ -298,6 +307,17 @@ impl CoreClient {
             time_left: Duration::ZERO,
             outcome: AttemptOutcome::Rejected(reason),
         });
+    }
+
+    fn record_attempt(&self, attempt: &Attempt<'_>) {
+        let shared = &self.shared;
+        shared.history.record_attempt(attempt);
+        if attempt.kind.accesses_data() {
+            shared
+                .metrics
+                .keyspaces
+                .record(attempt, || shared.catalog());
+        }
     }
 
     /// Reports to this node's core threads whether the node is healthy, short of disk space,

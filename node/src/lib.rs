@@ -57,6 +57,7 @@ mod service;
 mod space_report;
 mod task;
 mod tls;
+mod usage;
 
 pub use join::{JoinError, join};
 pub use run::{RunError, run};

@@ -157,9 +157,17 @@ pub(crate) const REDIS_REPLIES_BYTES_MAX: usize = 1 << 20;
 /// blocked. Client libraries send an entire pipeline before they read its first reply.
 pub(crate) const REDIS_READ_AHEAD_BYTES_MAX: usize = 8 << 20;
 
-/// Maximum total size of the replies buffered for all Redis clients, which is needed because a
-/// single reply can be large. Above it, clients that have stopped reading are disconnected.
-pub(crate) const REDIS_UNREAD_BYTES_MAX: usize = 256 << 20;
+/// Maximum total size of the data that is buffered for all clients, unless the memory limit makes it less. Each
+/// client's buffers are bounded too, but there can be thousands of clients.
+pub(crate) const CLIENT_BUFFER_BYTES_MAX: usize = 512 << 20;
+
+/// While those buffers are half full, a client is disconnected if it takes nothing from its own for this long.
+/// Watches and scans wait meanwhile, so it is well below their timeouts.
+pub(crate) const CLIENT_STALL_TIME_MAX: Duration = Duration::from_secs(1);
+
+/// The share of those buffers that a page of a scan takes while it is read. Most pages are smaller, and
+/// a node of 512 MiB can still read 64 at a time.
+pub(crate) const SCAN_RESERVATION_BYTES: usize = 512 << 10;
 
 /// Maximum total size of the pub/sub messages buffered for one subscriber, as in Redis. Above it
 /// the connection is closed, which signals to the subscriber that it has missed messages.
@@ -415,3 +423,42 @@ pub(crate) const HEARTBEAT_REPLAY_AGE_TICKS: u32 = 20;
 /// The longest turn during which heartbeats are repeated. The largest write needs a fraction of it, and a
 /// core in an endless loop must lose its leadership.
 pub(crate) const HEARTBEAT_REPLAY_TIME_MAX: Duration = Duration::from_secs(10);
+
+/// The default duration from which a request is logged as slow. A request within a zone takes a few milliseconds.
+pub(crate) const SLOW_REQUEST_MS_DEFAULT: u64 = 50;
+
+/// The round trips between zones that a `sync` keyspace adds to that duration: one to the leader, and one to a quorum.
+pub(crate) const SLOW_REQUEST_ROUND_TRIPS: u32 = 2;
+
+/// Maximum number of requests in a node's slow log, which then takes under 2 MiB.
+pub(crate) const SLOW_REQUESTS_MAX: usize = 1024;
+
+/// Maximum number of requests that a node samples in one second. Over five seconds, the rate of a key with
+/// 1 % of the requests then has a standard error of at most 20 %.
+pub(crate) const SAMPLES_PER_WINDOW_MAX: usize = 1024;
+
+/// The number of seconds that `kv top` covers.
+pub(crate) const SAMPLE_WINDOWS: usize = 5;
+
+/// Maximum number of keys that are sampled from one transaction or command. It bounds a sample's memory.
+pub(crate) const SAMPLE_KEYS_MAX: usize = 4;
+
+/// The length at which a key in a sample or in the slow log is cut off.
+pub(crate) const REPORTED_KEY_BYTES_MAX: usize = 256;
+
+/// Maximum number of rows in each list of `kv top`. Each node reports this many, so that a row's total lacks
+/// only the nodes on which it is insignificant.
+pub(crate) const TOP_ROWS_MAX: usize = 100;
+
+/// How long a node waits for the usage reports of its peers, in addition to the round trips.
+pub(crate) const USAGE_REPORT_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A user who has been idle may send the requests of this much time at once.
+pub(crate) const RATE_LIMIT_BURST: Duration = Duration::from_secs(1);
+
+/// The rejections per second that a node sends promptly to a rate-limited user. Further ones are delayed,
+/// because a client that retries at once would otherwise use as much CPU time as without the limit.
+pub(crate) const PROMPT_REJECTIONS_PER_S: u32 = 100;
+
+/// The longest such delay. It is below the time after which clients give up on an attempt.
+pub(crate) const REJECTION_DELAY_MAX: Duration = Duration::from_secs(1);

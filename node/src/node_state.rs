@@ -25,7 +25,7 @@ use crate::disk_latency::DiskLatency;
 use crate::health::recent_successes::RecentSuccesses;
 use crate::health::{NodeFault, NodeHealth};
 use crate::history::ConsoleHistory;
-use crate::memory::MemoryBudget;
+use crate::memory::{ClientBuffers, MemoryBudget};
 use crate::metrics::Metrics;
 use crate::pubsub::PubSub;
 use crate::reachability::Reachability;
@@ -35,6 +35,7 @@ use crate::round_trips::RoundTrips;
 use crate::script_files::ScriptFiles;
 use crate::scrub::ScrubTracker;
 use crate::tls::NodeTls;
+use crate::usage::NodeUsage;
 
 /// The last known leader of a Raft group, and its term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,6 +70,8 @@ pub(crate) struct NodeState {
     pub(crate) metrics: Metrics,
     pub(crate) memory: MemoryBudget,
     pub(crate) request_memory: RequestMemory,
+    pub(crate) client_buffers: Arc<ClientBuffers>,
+    pub(crate) usage: NodeUsage,
     /// The version information and upgrade policy that this node announces to its peers.
     pub(crate) announcement: VersionAnnouncement,
     catalog: watch::Sender<Arc<Catalog>>,
@@ -148,6 +151,8 @@ impl NodeState {
             metrics: Metrics::new(&tls.rejections),
             memory: config.memory,
             request_memory: RequestMemory::new(config.memory),
+            client_buffers: ClientBuffers::new(config.memory.client_buffer_bytes()),
+            usage: NodeUsage::new(config.slow_request_threshold),
             announcement: config.announcement(),
             catalog: watch::Sender::new(Arc::new(Catalog::default())),
             access_rules: watch::Sender::default(),
@@ -204,7 +209,14 @@ impl NodeState {
     pub(crate) fn set_catalog(&self, catalog: Arc<Catalog>) {
         self.clock.set_members(catalog.nodes.keys().copied());
         self.reachability.set_members(catalog.nodes.keys().copied());
+        self.usage.rate_limits.configure(&catalog.user_rates);
         let previous = self.catalog.send_replace(Arc::clone(&catalog));
+        self.usage.slow_log.retain_keyspaces(|name| {
+            let lineage =
+                |catalog: &Catalog| catalog.keyspace_named(name).map(|found| found.lineage);
+            lineage(&previous) == lineage(&catalog)
+        });
+        self.metrics.keyspaces.remove_deleted(&catalog);
         self.set_cluster_policy(ClusterPolicy::from_catalog(&catalog, self.node));
         for (id, record) in &catalog.nodes {
             match (previous.is_dead(*id), catalog.is_dead(*id)) {
@@ -249,6 +261,14 @@ impl NodeState {
 
     pub(crate) fn set_leader(&self, group: GroupId, leader: Option<NodeId>, term: u64) {
         let mut leaders = self.leaders.write().unwrap_or_else(PoisonError::into_inner);
+        let won = GroupLeader {
+            node: self.node,
+            term,
+        };
+        if leader == Some(self.node) && leaders.get(&group) != Some(&won) {
+            self.metrics.resources.elections.inc();
+        }
+
         match leader {
             Some(node) => leaders.insert(group, GroupLeader { node, term }),
             None => leaders.remove(&group),

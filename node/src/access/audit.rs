@@ -12,6 +12,7 @@ use meridian_proto::admin::v1 as pb;
 use meridian_proto::admin::v1::admin_server::SERVICE_NAME as ADMIN;
 use meridian_proto::admin::v1::backups_server::SERVICE_NAME as BACKUPS;
 use meridian_proto::admin::v1::nodes_server::SERVICE_NAME as NODES;
+use meridian_proto::admin::v1::usage_server::SERVICE_NAME as USAGE;
 use meridian_proto::admin::v1::users_server::SERVICE_NAME as USERS;
 use prost::Message;
 use tokio::time::timeout;
@@ -81,6 +82,8 @@ audit_targets! {
     UserDeleteRequest: request => format!("user {}", request.user);
     UserExportRequest: _request => "all users and roles".to_owned();
     UserImportRequest: request => format!("user {}", request.user.unwrap_or_default().name);
+    MaxSizeRequest: request => format!("{} {} bytes", request.keyspace, request.max_bytes);
+    RateLimitRequest: request => format!("user {} {} per second", request.user, request.per_second);
     FaultBlockRequest: request => format_zone_pair(&request.from, &request.to);
     FaultHealRequest: request => format_zone_pair(&request.from, &request.to);
     FaultDelayRequest: request => format_zone_pair(&request.from, &request.to);
@@ -124,7 +127,9 @@ const fn audited_method<T: AuditTarget>(
     }
 }
 
-const AUDITED_METHODS: [AuditedMethod; 38] = [
+const AUDITED_METHODS: [AuditedMethod; 40] = [
+    audited_method::<pb::MaxSizeRequest>(USAGE, "SetMaxSize"),
+    audited_method::<pb::RateLimitRequest>(USAGE, "SetRateLimit"),
     admin_method::<pb::KeyspaceCreateRequest>("KeyspaceCreate"),
     admin_method::<pb::KeyspaceAlterRequest>("KeyspaceAlter"),
     admin_method::<pb::KeyspaceDeleteRequest>("KeyspaceDelete"),

@@ -8,6 +8,7 @@ use meridian_proto::admin::v1::admin_server::SERVICE_NAME as ADMIN;
 use meridian_proto::admin::v1::backups_server::SERVICE_NAME as BACKUPS;
 use meridian_proto::admin::v1::diagnostics_server::SERVICE_NAME as DIAGNOSTICS;
 use meridian_proto::admin::v1::nodes_server::SERVICE_NAME as NODES;
+use meridian_proto::admin::v1::usage_server::SERVICE_NAME as USAGE;
 use meridian_proto::admin::v1::users_server::SERVICE_NAME as USERS;
 use meridian_proto::kv::v1::kv_server::SERVICE_NAME as KV;
 use meridian_proto::kv::v1::readers_server::SERVICE_NAME as READERS;
@@ -47,6 +48,9 @@ const KEYSPACE_METHODS: [&str; 10] = [
     "BackupBegin",
     "BackupDone",
 ];
+
+/// The reports of the `Usage` service, which limits their contents to what the caller may see.
+const REPORT_METHODS: [&str; 3] = ["Sizes", "Top", "SlowLog"];
 
 const WHOAMI: &str = "Whoami";
 
@@ -110,6 +114,7 @@ impl RequiredCert {
             (HEALTH, _) => Self::Nothing,
             (PEER, _) => Self::Node,
             (KV | READERS, _) | (USERS, WHOAMI) => Self::User,
+            (USAGE, method) if REPORT_METHODS.contains(&method) => Self::User,
             (ADMIN, method) if CLIENT_METHODS.contains(&method) => Self::User,
             (service, _) if service.starts_with(REFLECTION) => Self::User,
             _ => Self::Operator,
@@ -141,6 +146,7 @@ impl RequiredAccess {
             (USERS, WHOAMI) => Self::Identity,
             (PEER, _) => Self::Node,
             (KV | READERS, _) => Self::AnyPermission,
+            (USAGE, method) if REPORT_METHODS.contains(&method) => Self::AnyPermission,
             (ADMIN | BACKUPS, method)
                 if CLIENT_METHODS.contains(&method) || KEYSPACE_METHODS.contains(&method) =>
             {

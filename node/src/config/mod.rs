@@ -30,7 +30,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use crate::limits::DEADLINE_MAX;
-use crate::memory::{MemoryBudget, cgroup_limit_bytes};
+use crate::memory::{MemoryBudget, system_limit_bytes};
 
 use az::SaturatingAs;
 use meridian_core::catalog::feature_level::VersionAnnouncement;
@@ -103,6 +103,8 @@ pub struct NodeConfig {
     pub redis_databases: Vec<String>,
     /// How long the node retries a Redis command before it returns an error, if that is configured.
     pub redis_retry_timeout: Option<Duration>,
+    /// The duration from which a request enters the slow log.
+    pub slow_request_threshold: Duration,
     /// Combined rate limit for all parallel reads (keyspace scans that are split into parts) on
     /// this node, in bytes per second.
     pub parts_bytes_per_s: u64,
@@ -154,7 +156,7 @@ impl NodeConfig {
             Some(path) => ConfigFile::read(path)?,
             None => ConfigFile::default(),
         };
-        file.memory_limit_bytes = file.memory_limit_bytes.or_else(cgroup_limit_bytes);
+        file.memory_limit_bytes = file.memory_limit_bytes.or_else(system_limit_bytes);
         let config_dir = args.config.as_deref().and_then(Path::parent);
         let cluster_path = args
             .cluster
@@ -209,6 +211,7 @@ impl NodeConfig {
             rehearse_command: file.rehearse_command.clone(),
             redis_databases: redis_databases(&file.redis_databases)?,
             redis_retry_timeout: file.redis_answer_ms.map(redis_retry_timeout).transpose()?,
+            slow_request_threshold: Duration::from_millis(file.slow_request_ms),
             parts_bytes_per_s: in_range(
                 "parts_bytes_per_s",
                 file.parts_bytes_per_s,

@@ -92,6 +92,8 @@ pub struct ConfigFile {
     /// How long the node retries a Redis command before it returns an error, in milliseconds. If
     /// unset, the time follows the round trip between zones.
     pub redis_answer_ms: Option<u64>,
+    /// The duration from which a request enters the slow log, in milliseconds.
+    pub slow_request_ms: u64,
     /// Combined rate limit for all parallel reads (keyspace scans that are split into parts) on
     /// this node, in bytes per second.
     pub parts_bytes_per_s: u64,
@@ -144,6 +146,7 @@ impl Default for ConfigFile {
             rehearse_command: Vec::new(),
             redis_databases: vec!["default".to_owned()],
             redis_answer_ms: None,
+            slow_request_ms: crate::limits::SLOW_REQUEST_MS_DEFAULT,
             parts_bytes_per_s: crate::limits::PARTS_BYTES_PER_S_DEFAULT,
             default_shards: None,
             drain_ms: 10_000,

@@ -12,6 +12,7 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::{OwnedSemaphorePermit, oneshot, watch};
 use tokio::time::{Instant, Sleep, sleep, sleep_until};
+use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tonic::transport::server::Connected;
 
 use super::acceptor::Acceptor;
@@ -45,6 +46,8 @@ pub(crate) struct RemoteInfo {
     pub(crate) closing: watch::Receiver<bool>,
     /// The principals that have authenticated on this connection, with their permissions.
     pub(crate) principals: Arc<ConnectionPrincipals>,
+    /// Cancelling this makes the connection fail as soon as it waits for the client.
+    pub(crate) eviction: CancellationToken,
 }
 
 /// An accepted connection. It holds a permit of its listener's connection limit until it is
@@ -54,6 +57,7 @@ pub(crate) struct Connection {
     stream: MaybeTlsStream,
     remote: RemoteInfo,
     timeout: Pin<Box<Sleep>>,
+    evicted: Pin<Box<WaitForCancellationFutureOwned>>,
     /// A timer that closes the connection when its certificate expires.
     cert_timer: Option<Pin<Box<Sleep>>>,
     /// The acceptor and the port name, kept until the first read on a port without TLS, to detect a
@@ -87,6 +91,7 @@ impl Connection {
         };
         Self {
             stream,
+            evicted: Box::pin(remote.eviction.clone().cancelled_owned()),
             remote,
             timeout: Box::pin(sleep(timeout)),
             cert_timer: cert_expiry.map(|cert_expiry| Box::pin(sleep_until(cert_expiry))),
@@ -167,6 +172,18 @@ impl Connection {
         Arc::clone(&self.idle_allowed)
     }
 
+    /// Returns `poll`, or an error in place of a wait if the connection is evicted.
+    fn unless_evicted<T>(
+        &mut self,
+        cx: &mut Context<'_>,
+        poll: Poll<io::Result<T>>,
+    ) -> Poll<io::Result<T>> {
+        if poll.is_pending() && self.evicted.as_mut().poll(cx).is_ready() {
+            return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
+        }
+        poll
+    }
+
     fn is_cert_expired(&mut self, cx: &mut Context<'_>) -> bool {
         let cert_timer = self.cert_timer.as_mut();
         cert_timer.is_some_and(|timer| timer.as_mut().poll(cx).is_ready())
@@ -218,7 +235,7 @@ impl AsyncRead for Connection {
         if self.is_timed_out(cx) || self.is_idle_after_shutdown(cx) {
             return Poll::Ready(Ok(()));
         }
-        Poll::Pending
+        self.unless_evicted(cx, Poll::Pending)
     }
 }
 
@@ -229,7 +246,8 @@ impl AsyncWrite for Connection {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         self.record_activity();
-        Pin::new(&mut self.stream).poll_write(cx, bytes)
+        let poll = Pin::new(&mut self.stream).poll_write(cx, bytes);
+        self.unless_evicted(cx, poll)
     }
 
     fn poll_write_vectored(
@@ -238,7 +256,8 @@ impl AsyncWrite for Connection {
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         self.record_activity();
-        Pin::new(&mut self.stream).poll_write_vectored(cx, slices)
+        let poll = Pin::new(&mut self.stream).poll_write_vectored(cx, slices);
+        self.unless_evicted(cx, poll)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -246,7 +265,8 @@ impl AsyncWrite for Connection {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(cx)
+        let poll = Pin::new(&mut self.stream).poll_flush(cx);
+        self.unless_evicted(cx, poll)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {

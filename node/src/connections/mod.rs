@@ -29,6 +29,7 @@ use rustix::net::sockopt;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
 use tonic::{Request, Status};
 
 use crate::access::Caller;
@@ -101,6 +102,11 @@ impl LimitedListener {
         }
     }
 
+    /// Returns the semaphore of which each open connection holds one permit.
+    pub(crate) fn permits(&self) -> Arc<Semaphore> {
+        Arc::clone(&self.permits)
+    }
+
     /// Makes this listener share the connection limits of `other`, because both draw on the same
     /// file descriptor budget.
     pub(crate) fn share_limits_with(self, other: &Self) -> Self {
@@ -157,6 +163,7 @@ impl LimitedListener {
             within_limit,
             closing: watch::channel(false).1,
             principals: Arc::default(),
+            eviction: CancellationToken::new(),
         };
         if self.acceptor.is_plain_text_only() {
             let stream = MaybeTlsStream::Plain(stream);

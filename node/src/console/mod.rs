@@ -47,6 +47,7 @@ mod sessions;
 mod shard_summary;
 mod status_cache;
 mod time_series;
+mod usage;
 mod user;
 mod zone_link;
 

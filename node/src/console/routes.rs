@@ -8,7 +8,7 @@ use super::error::ConsoleError;
 use super::user::ConsoleUser;
 use super::{
     admin_actions, cluster_overview, conflicts, edit_key, key_browser, key_versions,
-    metrics_history, resolve_conflicts,
+    metrics_history, resolve_conflicts, usage,
 };
 use crate::access::ProtectedResource;
 
@@ -26,6 +26,9 @@ impl ConsoleUser<'_> {
             }
             "cluster" => cluster_overview::overview(self).await,
             "hour" => metrics_history::last_hour(self, params).await,
+            "sizes" => usage::sizes(self).await,
+            "top" => usage::top(self, params).await,
+            "slow" => usage::slow_log(self, params).await,
             "keys" => key_browser::list_keys(self, params).await,
             "edit" => edit_key::apply_edit(self, params).await,
             "rehearsal" => self

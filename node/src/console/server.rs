@@ -35,6 +35,7 @@ const SCRIPT: &str = concat!(
     include_str!("page/browse.js"),
     include_str!("page/keyspaces.js"),
     include_str!("page/backups.js"),
+    include_str!("page/usage.js"),
     include_str!("page/address.js"),
     include_str!("page/console.js"),
 );

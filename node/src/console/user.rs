@@ -3,6 +3,7 @@
 
 use meridian_proto::admin::v1::admin_client::AdminClient;
 use meridian_proto::admin::v1::nodes_client::NodesClient;
+use meridian_proto::admin::v1::usage_client::UsageClient;
 use meridian_proto::kv::v1::kv_client::KvClient;
 
 use super::Console;
@@ -35,6 +36,10 @@ impl ConsoleUser<'_> {
 
     pub(super) fn nodes(&self) -> NodesClient<InProcessChannel> {
         NodesClient::new(self.channel())
+    }
+
+    pub(super) fn usage(&self) -> UsageClient<InProcessChannel> {
+        UsageClient::new(self.channel())
     }
 
     pub(super) fn kv(&self) -> KvClient<InProcessChannel> {

@@ -54,7 +54,7 @@ pub(crate) struct PreparedRequest {
 /// `otherwise`. They are needed to build its response.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ActionKeys {
-    pub(super) then: Vec<Bytes>,
+    pub(crate) then: Vec<Bytes>,
     pub(super) otherwise: Vec<Bytes>,
     /// The number of zones that the transaction's write level requires, if it has one.
     pub(crate) level_zones: Option<u16>,

@@ -24,7 +24,7 @@ use meridian_core::catalog::Catalog;
 use meridian_core::error::Error;
 use meridian_core::ids::RequestId;
 use meridian_core::{Core, CoreConfig, Input, Now, OpenError, Outputs, TurnBatch};
-use meridian_storage::{Engine, StorageError};
+use meridian_storage::{Durability, Engine, StorageError};
 use thiserror::Error as ThisError;
 
 use super::heartbeat_replay::{LastHeartbeats, ThreadCpuTime, replay_during_long_turns};
@@ -34,6 +34,7 @@ use crate::limits::{TURN_BYTES_MAX, TURN_INPUTS_MAX};
 use crate::links::Links;
 use crate::links::log_limiter::LogLimiter;
 use crate::node_state::NodeState;
+use crate::usage::Phase;
 
 /// The reason that the cores could not be started.
 #[derive(Debug, ThisError)]
@@ -83,6 +84,10 @@ pub(super) struct CoreThread {
     pub(super) damage_log: LogLimiter,
     pub(super) heartbeats: Arc<LastHeartbeats>,
     next_id: u64,
+    /// The id of the first request that has arrived since the last fsync.
+    first_unsynced_id: u64,
+    /// The start and the end of the last write with an fsync.
+    last_fsync: (Instant, Instant),
     tick: Duration,
 }
 
@@ -193,6 +198,8 @@ fn open(
         damage_log: LogLimiter::default(),
         heartbeats: Arc::default(),
         next_id: 0,
+        first_unsynced_id: 0,
+        last_fsync: (Instant::now(), Instant::now()),
         tick,
     })
 }
@@ -251,6 +258,8 @@ impl CoreThread {
                 self.core.set_clock_agreed(self.shared.clock.is_certain());
                 self.core.set_op_id_stamp(self.shared.clock.stamp_ms());
                 self.core.set_link_delays(self.links.delays());
+                self.core
+                    .set_keyspace_bytes(Arc::clone(&self.shared.usage.sizes.borrow().quota_bytes));
                 let now = self.shared.clock.now();
                 self.core.step(now, Input::Tick, &mut self.out);
                 self.heartbeats.tick();
@@ -392,9 +401,18 @@ impl CoreThread {
         let inputs = submissions.len();
         let mut bytes = 0;
         self.depth.requests.fetch_sub(inputs, Ordering::Relaxed);
+        let arrived = Instant::now();
         for submission in submissions {
-            bytes += submission.bytes();
-            let CoreSubmission { request, ticket } = submission;
+            let request_bytes = submission.bytes();
+            let CoreSubmission {
+                request,
+                mut ticket,
+            } = submission;
+            bytes += request_bytes;
+            ticket.request_bytes = request_bytes;
+            ticket.timer.overlap_fsync(self.last_fsync);
+            ticket.timer.enter(Phase::Quorum, arrived);
+
             let id = self.next_id;
             self.next_id += 1;
             let deadline_ns = ticket.deadline_ns;
@@ -429,6 +447,7 @@ impl CoreThread {
                 self.deliver_all();
                 return NextLoopAction::Wait;
             };
+            self.record_waits();
             self.deliver_messages();
             if self.write_turn(turn) == LoopControl::Stop {
                 return NextLoopAction::Stop;
@@ -459,9 +478,22 @@ impl CoreThread {
                 self.shared
                     .metrics
                     .record_write(started.elapsed(), bytes, durability);
+                if durability == Durability::Synced {
+                    self.record_fsync(started);
+                }
                 LoopControl::Continue
             }
             Err(error) => self.handle_write_failure(&error),
+        }
+    }
+
+    /// Attributes an fsync to the requests for which it is the first. Later ones overlap with the wait for a
+    /// quorum, and on a busy core would hide that a distant zone takes the time.
+    fn record_fsync(&mut self, started: Instant) {
+        self.last_fsync = (started, Instant::now());
+        let first = std::mem::replace(&mut self.first_unsynced_id, self.next_id);
+        for (_, ticket) in self.pending.range_mut(first..) {
+            ticket.timer.overlap_fsync(self.last_fsync);
         }
     }
 

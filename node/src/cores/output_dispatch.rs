@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
+use std::time::Instant;
 
 use meridian_core::Outputs;
 use meridian_core::api::core_routing;
@@ -16,6 +17,7 @@ use meridian_core::ids::NodeId;
 use super::FailedRead;
 use super::event_loop::CoreThread;
 use super::response_queue::{CompletedRequest, ResponseQueue, ResponseTicket};
+use crate::usage::Phase;
 
 /// Maximum number of comparisons for which the validation of a transaction's reads runs on the
 /// core's own thread. A larger one runs on the blocking thread pool.
@@ -48,6 +50,18 @@ impl CoreThread {
         }
     }
 
+    /// Starts the next phase of the requests that wait for something else now.
+    pub(super) fn record_waits(&mut self) {
+        let mut now = None;
+        for (id, wait) in self.out.waits.drain(..) {
+            if let Some(ticket) = self.pending.get_mut(&id.0) {
+                ticket
+                    .timer
+                    .wait_for(wait, *now.get_or_insert_with(Instant::now));
+            }
+        }
+    }
+
     /// Dispatches all of the core's pending outputs.
     pub(super) fn deliver_all(&mut self) {
         self.deliver_outputs();
@@ -58,6 +72,7 @@ impl CoreThread {
     }
 
     fn deliver_outputs(&mut self) {
+        self.record_waits();
         self.deliver_messages();
         let Outputs {
             replies,
@@ -94,8 +109,10 @@ impl CoreThread {
         }
         let mut to_wake: Vec<Arc<ResponseQueue>> = Vec::new();
         let responders: BTreeMap<_, _> = read_responders.into_iter().collect();
+        let now = Instant::now();
         for (id, result) in replies {
-            if let Some(ticket) = self.pending.remove(&id.0) {
+            if let Some(mut ticket) = self.pending.remove(&id.0) {
+                ticket.timer.enter(Phase::Queueing, now);
                 let served_by = responders.get(&id).copied();
                 let served_by = served_by.or_else(|| self.remote_responder(&ticket, &result));
                 let served_by = served_by.filter(|node| *node != self.shared.node);
@@ -110,7 +127,7 @@ impl CoreThread {
             }
         }
         for released in reads {
-            self.serve_read(&mut to_wake, released);
+            self.serve_read(&mut to_wake, released, now);
         }
         for replies in to_wake {
             replies.wake();
@@ -119,10 +136,17 @@ impl CoreThread {
 
     /// Serves a read that the core has cleared to run. Point reads run immediately on this thread.
     /// Range reads run on the blocking thread pool, from a snapshot of the store.
-    fn serve_read(&mut self, to_wake: &mut Vec<Arc<ResponseQueue>>, released: ReleasedRead) {
-        let Some(ticket) = self.pending.remove(&released.id.0) else {
+    fn serve_read(
+        &mut self,
+        to_wake: &mut Vec<Arc<ResponseQueue>>,
+        released: ReleasedRead,
+        released_at: Instant,
+    ) {
+        let Some(mut ticket) = self.pending.remove(&released.id.0) else {
             return;
         };
+        ticket.timer.enter(Phase::Reading, released_at);
+
         let Some(sharding) = self.catalog.sharding_of(released.keyspace) else {
             self.complete(
                 to_wake,
@@ -137,6 +161,7 @@ impl CoreThread {
         if is_small_query(&released.query) {
             match self.core.serve_released_read(&released, sharding) {
                 Ok(read_result) => {
+                    ticket.timer.enter(Phase::Queueing, Instant::now());
                     let (served_by, result) = (None, Ok(Response::Read(read_result)));
                     self.complete(
                         to_wake,
@@ -169,7 +194,7 @@ impl CoreThread {
         let (engine, shared) = (Arc::clone(&self.engine), Arc::clone(&self.shared));
         let (cores, index) = (Weak::clone(&self.cores), self.index);
         let serve = move || {
-            let (ticket, result) = match (
+            let (mut ticket, result) = match (
                 released.serve_concurrently(&*engine, sharding),
                 cores.upgrade(),
             ) {
@@ -187,6 +212,7 @@ impl CoreThread {
                 }
                 (read_result, _) => (ticket, read_result.map(Response::Read)),
             };
+            ticket.timer.enter(Phase::Queueing, Instant::now());
             shared.remove_in_flight(1);
             let served_by = None;
             CompletedRequest {
@@ -207,7 +233,7 @@ impl CoreThread {
     ) {
         self.shared
             .request_memory
-            .record_completion(&mut completion);
+            .record_completion(&mut completion, &self.shared.client_buffers);
         self.shared.remove_in_flight(1);
         let replies = Arc::clone(&completion.ticket.responses);
         if replies.push(completion) {

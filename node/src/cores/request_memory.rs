@@ -6,7 +6,7 @@ use meridian_core::api::request::Response;
 use meridian_core::limits::UNCOUNTED_VALUE_BYTES_MAX;
 
 use super::{CompletedRequest, CoreSubmission};
-use crate::memory::{BytePool, MemoryBudget};
+use crate::memory::{BytePool, ClientBuffers, MemoryBudget};
 
 /// One gRPC stream or call may use the response budget divided by this number, so that a client that
 /// stops reading does not block the reads of all others.
@@ -56,7 +56,11 @@ impl RequestMemory {
 
     /// Releases the memory of a completed write, or counts the value that a read of one key returns.
     /// If that value does not fit into the budget, the read fails instead.
-    pub(super) fn record_completion(&self, completion: &mut CompletedRequest) {
+    pub(super) fn record_completion(
+        &self,
+        completion: &mut CompletedRequest,
+        buffers: &ClientBuffers,
+    ) {
         let Some(limit) = self.limit else {
             return;
         };
@@ -71,6 +75,7 @@ impl RequestMemory {
         }
         let client_limit = limit / CLIENT_SHARE_DIVISOR;
         let of_client = ticket.responses.unsent.try_reserve(bytes, client_limit);
+        let of_client = of_client.filter(|_| !buffers.is_full());
         match of_client.zip(self.responses.try_reserve(bytes, limit)) {
             Some(reservations) => ticket.memory = <[_; 2]>::from(reservations).into(),
             None => completion.result = Err(overloaded("the memory for unsent responses")),

@@ -15,6 +15,7 @@ use tokio::sync::Notify;
 use crate::access::Authorized;
 use crate::convert::request_scope::ActionKeys;
 use crate::memory::{BytePool, Reservation};
+use crate::usage::{PhaseTimer, RequestSource};
 
 /// The kind of a request, which determines how its response is encoded and how it is labeled in
 /// metrics.
@@ -54,6 +55,16 @@ pub(crate) enum RequestKind {
     Admin,
 }
 
+impl RequestKind {
+    /// Returns whether requests of this kind read or write data, as opposed to administration and polling.
+    pub(crate) const fn accesses_data(self) -> bool {
+        !matches!(
+            self,
+            Self::Digest | Self::Invalidation | Self::Watch | Self::Probe | Self::Admin
+        )
+    }
+}
+
 /// The state that is kept for a pending request in order to route and encode its response.
 #[derive(Debug)]
 pub(crate) struct ResponseTicket {
@@ -63,6 +74,11 @@ pub(crate) struct ResponseTicket {
     pub(crate) slot: u64,
     pub(crate) kind: RequestKind,
     pub(crate) started: Instant,
+    pub(crate) timer: PhaseTimer,
+    /// The client, or `None` if the node has made the request on its own behalf.
+    pub(crate) source: Option<Arc<RequestSource>>,
+    /// The size of the request's keys and values, once it has reached a core.
+    pub(crate) request_bytes: usize,
     pub(crate) deadline_ns: u64,
     pub(crate) keyspace: KeyspaceId,
     pub(crate) shard: ShardId,

@@ -7,15 +7,16 @@ use az::SaturatingAs;
 use meridian_core::api::node_condition::NodeCondition;
 use meridian_core::catalog::feature_level::{FeatureLevel, VersionAnnouncement};
 use meridian_core::ids::NodeId;
+use meridian_proto::admin::v1::{SlowLogResponse, TopResponse};
 use meridian_proto::peer::v1::frame::Frame as Body;
 use meridian_proto::peer::v1::peer_server::Peer;
 use meridian_proto::peer::v1::{
     Batch, Delivered, Frame, HistoryRequest, HistoryResponse, JoinRequest, JoinResponse,
     LookRequest, LookResponse, PageHashesRequest, PageHashesResponse, RebuildRequest,
-    RedisTransactionRequest, RedisTransactionResponse, ReplicasRequest, ReplicasResponse,
-    ScriptsRequest, ScriptsResponse, SpaceRequest, SpaceResponse, StoredValueRequest,
-    StoredValueResponse, SubscribedRequest, SubscribedResponse, UsersRequest, UsersResponse,
-    Welcome,
+    RedisTransactionRequest, RedisTransactionResponse, ReplicaSizesRequest, ReplicaSizesResponse,
+    ReplicasRequest, ReplicasResponse, ScriptsRequest, ScriptsResponse, SlowLogRequest,
+    SpaceRequest, SpaceResponse, StoredValueRequest, StoredValueResponse, SubscribedRequest,
+    SubscribedResponse, TopRequest, UsersRequest, UsersResponse, Welcome,
 };
 use meridian_storage::Engine;
 use prost::Message as _;
@@ -50,6 +51,7 @@ use crate::cores::Cores;
 use crate::limits::LINK_MESSAGE_BYTES_MAX;
 use crate::node_state::NodeState;
 use crate::scrub::PageReader;
+use crate::usage::{sizes, top};
 
 /// How long a new stream may take to send its handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -397,6 +399,33 @@ impl Peer for PeerService {
         let report =
             crate::space_report::measure(&self.shared, &self.page_reader.0, request.into_inner());
         report.await.map(Response::new)
+    }
+
+    async fn replica_sizes(
+        &self,
+        request: Request<ReplicaSizesRequest>,
+    ) -> Result<Response<ReplicaSizesResponse>, Status> {
+        let replicas = sizes::of_node(&self.core_client(), request.get_ref().with_backlog).await;
+        let replicas =
+            replicas.ok_or_else(|| Status::unavailable("a core thread does not respond"))?;
+        Ok(Response::new(ReplicaSizesResponse { replicas }))
+    }
+
+    async fn top(&self, request: Request<TopRequest>) -> Result<Response<TopResponse>, Status> {
+        Ok(Response::new(top::of_node(
+            &self.shared,
+            request.into_inner(),
+        )))
+    }
+
+    async fn slow_log(
+        &self,
+        request: Request<SlowLogRequest>,
+    ) -> Result<Response<SlowLogResponse>, Status> {
+        Ok(Response::new(SlowLogResponse {
+            requests: self.shared.usage.slow_log.select(request.into_inner()),
+            missing_nodes: Vec::new(),
+        }))
     }
 
     async fn stored_value(

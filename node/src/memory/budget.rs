@@ -9,8 +9,8 @@ use meridian_core::config::ConfigurableLimits;
 use meridian_storage::RocksOptions;
 
 use crate::limits::{
-    CORE_PEER_BYTES_MAX, LINK_BYTES_MAX, MEMORY_BYTES_MIN, MEMORY_BYTES_PER_CORE_THREAD,
-    RECORD_CACHE_NODE_BYTES, REDIS_UNREAD_BYTES_MAX,
+    CLIENT_BUFFER_BYTES_MAX, CORE_PEER_BYTES_MAX, LINK_BYTES_MAX, MEMORY_BYTES_MIN,
+    MEMORY_BYTES_PER_CORE_THREAD, RECORD_CACHE_NODE_BYTES,
 };
 
 const MIB: u64 = 1 << 20;
@@ -97,9 +97,9 @@ impl MemoryBudget {
         self.queue_share(32, LINK_BYTES_MAX)
     }
 
-    /// Returns the size of unread Redis replies above which stalled clients are disconnected.
-    pub(crate) fn redis_unread_bytes(self) -> usize {
-        self.queue_share(16, REDIS_UNREAD_BYTES_MAX)
+    /// Returns the maximum size of the data that is buffered for all clients.
+    pub(crate) fn client_buffer_bytes(self) -> usize {
+        self.queue_share(8, CLIENT_BUFFER_BYTES_MAX)
     }
 
     /// Returns a warning if the limit is too small for a node, or for caches of `cache_bytes`.

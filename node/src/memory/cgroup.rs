@@ -8,7 +8,7 @@ const UNLIMITED_BYTES: u64 = 1 << 62;
 
 /// Returns the lowest memory limit of this process's cgroup and its ancestors, or `None` if there is
 /// none. A limit that cannot be read is logged and ignored.
-pub(crate) fn cgroup_limit_bytes() -> Option<u64> {
+pub(super) fn cgroup_limit_bytes() -> Option<u64> {
     let limit = read_optional(Path::new("/proc/self/cgroup"))
         .and_then(|own| lowest_limit(Path::new("/sys/fs/cgroup"), &own.unwrap_or_default()));
     limit.unwrap_or_else(|error| {
@@ -28,15 +28,18 @@ fn lowest_limit(root: &Path, memberships: &str) -> io::Result<Option<u64>> {
         let (Some(controllers), Some(path)) = (fields.next(), fields.next()) else {
             continue;
         };
-        let (mount, file) = if controllers.is_empty() {
-            (root.to_owned(), "memory.max")
+        // Above `memory.high`, the kernel throttles a process until it misses its deadlines.
+        let (mount, files): (_, &[&str]) = if controllers.is_empty() {
+            (root.to_owned(), &["memory.max", "memory.high"])
         } else if controllers.split(',').any(|name| name == "memory") {
-            (root.join("memory"), "memory.limit_in_bytes")
+            (root.join("memory"), &["memory.limit_in_bytes"])
         } else {
             continue;
         };
         for group in Path::new(path.trim_start_matches('/')).ancestors() {
-            limits.extend(read_limit(&mount.join(group).join(file))?);
+            for file in files {
+                limits.extend(read_limit(&mount.join(group).join(file))?);
+            }
         }
     }
     Ok(limits.into_iter().min())
@@ -83,6 +86,13 @@ mod tests {
             ("pods/b/memory.max", "100\n"),
         ];
         assert_eq!(limit("0::/pods/a/node\n", &files).unwrap(), Some(500));
+    }
+
+    #[test]
+    fn throttling_threshold_counts_as_a_limit() {
+        let files = |high| [("memory.max", "900"), ("memory.high", high)];
+        assert_eq!(limit("0::/\n", &files("600")).unwrap(), Some(600));
+        assert_eq!(limit("0::/\n", &files("max")).unwrap(), Some(900));
     }
 
     #[test]

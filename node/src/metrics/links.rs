@@ -9,7 +9,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::{Registry, Unit};
 
-type Labels<const N: usize> = [(&'static str, String); N];
+use super::Labels;
 
 /// The traffic, queueing delay and saturation of this node's links, by destination zone.
 #[derive(Debug, Default)]

@@ -6,9 +6,11 @@
 
 mod catch_up;
 mod http;
+mod keyspaces;
 mod links;
 mod probes;
 mod rejections;
+mod resources;
 mod scrape;
 mod scrub;
 #[cfg(test)]
@@ -30,7 +32,10 @@ use crate::cores::RequestKind;
 
 pub(crate) use http::serve;
 pub(crate) use rejections::{RejectionCounters, RejectionReason};
+pub(crate) use resources::ConnectionCount;
 pub(crate) use scrape::Scraper;
+
+type Labels<const N: usize> = [(&'static str, String); N];
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct OutcomeLabels {
@@ -115,6 +120,8 @@ pub(crate) struct Metrics {
     backup_age_seconds: Family<KeyspaceLabel, Gauge<f64, std::sync::atomic::AtomicU64>>,
     keyspace_shards: Family<KeyspaceLabel, Gauge>,
     pub(crate) links: links::LinkMetrics,
+    pub(crate) keyspaces: keyspaces::KeyspaceMetrics,
+    pub(crate) resources: resources::ResourceMetrics,
     log_entries: Gauge,
     log_bytes: Gauge,
     outbox_bytes: Gauge,
@@ -175,6 +182,8 @@ impl Metrics {
             backup_age_seconds: Family::default(),
             keyspace_shards: Family::default(),
             links: links::LinkMetrics::default(),
+            keyspaces: keyspaces::KeyspaceMetrics::new(),
+            resources: resources::ResourceMetrics::default(),
             log_entries: Gauge::default(),
             log_bytes: Gauge::default(),
             outbox_bytes: Gauge::default(),
@@ -239,6 +248,8 @@ impl Metrics {
 
     fn register_requests(&mut self) {
         let all = &mut self.registry;
+        self.keyspaces.register(all);
+        self.resources.register(all);
         all.register(
             "requests",
             "Completed requests, by kind and outcome (ok or the error reason)",
@@ -545,7 +556,7 @@ impl Metrics {
     }
 }
 
-const fn kind_name(kind: RequestKind) -> &'static str {
+pub(crate) const fn kind_name(kind: RequestKind) -> &'static str {
     match kind {
         RequestKind::Get => "get",
         RequestKind::Put => "put",

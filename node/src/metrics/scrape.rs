@@ -14,12 +14,15 @@ use meridian_core::ids::{KeyspaceId, ShardId};
 use meridian_storage::Engine;
 use prometheus_client::encoding::text::encode;
 
-use super::{ClockLabels, CoreLabel, KeyspaceLabel, PeerLabels, ReplicationLabels};
+use super::{
+    ClockLabels, ConnectionCount, CoreLabel, KeyspaceLabel, PeerLabels, ReplicationLabels,
+};
 use crate::access::AccessLayer;
 use crate::core_client::CoreClient;
 use crate::health::Rejected;
 use crate::mirror_ages;
 use crate::service::admin_api::peer_status;
+use crate::usage::sizes;
 
 /// How long a Prometheus scrape waits for the core threads to report their values.
 const CORE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -29,6 +32,7 @@ pub(crate) struct Scraper {
     pub(crate) calls: Arc<CoreClient>,
     pub(crate) engine: Arc<dyn Engine>,
     pub(crate) access: AccessLayer,
+    pub(crate) connections: ConnectionCount,
 }
 
 impl Scraper {
@@ -47,6 +51,7 @@ impl Scraper {
         };
         self.calls.shared.metrics.core_staleness.set(staleness);
         self.update_node();
+        self.update_resources();
         self.update_dead_nodes();
         self.update_keyspaces();
         self.calls
@@ -63,6 +68,54 @@ impl Scraper {
         let mut text = String::new();
         encode(&mut text, &self.calls.shared.metrics.registry)?;
         Ok(text)
+    }
+
+    fn update_resources(&self) {
+        let shared = &self.calls.shared;
+        let resources = &shared.metrics.resources;
+        resources.update(
+            &self.connections,
+            &shared.client_buffers,
+            shared.memory.limit_bytes(),
+        );
+
+        let catalog = shared.catalog();
+        resources.round_trip.clear();
+        for (zone, time) in shared.round_trips.current() {
+            if let Some(name) = catalog.zones.get(&zone) {
+                resources
+                    .round_trip
+                    .get_or_create(&[("to", name.clone())])
+                    .set(time.as_secs_f64());
+            }
+        }
+
+        resources.rate_limited.clear();
+        for (user, count) in shared.usage.rate_limits.limited_requests() {
+            resources
+                .rate_limited
+                .get_or_create(&[("user", user)])
+                .inc_by(count);
+        }
+
+        match self.engine.stats() {
+            Ok(stats) => resources.update_engine(stats),
+            Err(error) => tracing::warn!(%error, "cannot read the statistics of the store"),
+        }
+    }
+
+    /// Updates the sizes of the shards that this node leads, so that only one node reports each group.
+    async fn update_sizes(&self, groups: &[GroupStatus]) {
+        let (shared, catalog) = (&self.calls.shared, self.calls.shared.catalog());
+        let mut led = sizes::of_groups(&self.calls, groups, true).await;
+        led.retain(|replica| replica.is_leader);
+
+        let totals: Vec<_> = catalog
+            .open_keyspaces()
+            .map(|keyspace| sizes::total(&catalog, keyspace, shared.zone, &led))
+            .collect();
+        let ratios = shared.usage.sizes.borrow().quota_ratios(&catalog);
+        shared.metrics.keyspaces.set_sizes(&totals, ratios);
     }
 
     fn update_dead_nodes(&self) {
@@ -104,6 +157,7 @@ impl Scraper {
             .update(&groups, &self.calls.shared.catch_ups.borrow());
         self.update_groups(&groups);
         self.update_lag(&groups).await;
+        self.update_sizes(&groups).await;
         self.update_mirrors(&groups).await;
         self.update_stale_mirrors().await;
         self.update_links();

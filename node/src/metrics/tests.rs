@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use meridian_core::catalog::{Catalog, Keyspace, Policy};
+use meridian_core::ids::{KeyspaceId, ShardId};
 use prometheus_client::encoding::text::encode;
 
 use super::{
@@ -11,6 +13,7 @@ use super::{
 };
 use crate::config::reference_tests::{differences, documented, read_file};
 use crate::cores::RequestKind;
+use crate::history::{Attempt, AttemptOutcome};
 
 const PAGE: &str = "docs/reference/metrics.md";
 
@@ -70,7 +73,55 @@ fn sampled_metrics() -> Metrics {
         ..Default::default()
     };
     metrics.catch_up.update(&[], &[catch_up]);
+    record_keyspace_error(&metrics);
+    metrics.keyspaces.set_sizes(
+        &[meridian_proto::admin::v1::KeyspaceSize::default()],
+        vec![(name(), 0.5)],
+    );
     metrics
+        .resources
+        .round_trip
+        .get_or_create(&[("to", name())])
+        .set(1.0);
+    metrics
+        .resources
+        .rate_limited
+        .get_or_create(&[("user", name())])
+        .inc();
+    metrics
+}
+
+fn record_keyspace_error(metrics: &Metrics) {
+    let id = KeyspaceId::DEFAULT;
+    let catalog = Catalog {
+        keyspaces: [(id, Keyspace::new(id, "orders", 1, Policy::default()))].into(),
+        ..Catalog::default()
+    };
+    let attempt = Attempt {
+        keyspace: id,
+        shard: ShardId(0),
+        kind: RequestKind::Put,
+        key: b"k",
+        op_id: None,
+        started: std::time::Instant::now(),
+        latency: Duration::ZERO,
+        time_left: Duration::ZERO,
+        outcome: AttemptOutcome::Rejected("QUOTA_EXCEEDED"),
+    };
+    metrics.keyspaces.record(&attempt, || catalog.into());
+}
+
+#[test]
+fn deleted_keyspace_leaves_no_series() {
+    let metrics = sampled_metrics();
+    let has_series = || {
+        let mut text = String::new();
+        encode(&mut text, &metrics.registry).unwrap();
+        text.contains("orders")
+    };
+    assert!(has_series());
+    metrics.keyspaces.remove_deleted(&Catalog::default());
+    assert!(!has_series());
 }
 
 /// Returns a metric's signature, `NAME TYPE LABEL, LABEL`. `family` is the text after `# TYPE ` in

@@ -9,7 +9,7 @@
 //! backend        sends operations to the service and retries them
 //! scripts        runs the Lua scripts that clients send
 //! pubsub         publishing and subscribing
-//! introspection  INFO, CONFIG, COMMAND and TIME
+//! introspection  INFO, CONFIG, COMMAND, TIME, SLOWLOG and CLIENT LIST
 //! ```
 //!
 //! Storage, authorization, limits, metrics and forwarding to a leader are all the responsibility of
@@ -46,6 +46,7 @@ use crate::links::log_limiter::LogLimiter;
 use crate::service::{KeyWaiters, KvService};
 use crate::task::AbortOnDrop;
 use backend::scan_cursors::ScanCursors;
+use introspection::client_list::ClientList;
 use introspection::key_count_cache::KeyCountCache;
 use introspection::unique_timestamps::UniqueTimestamps;
 use meridian_core::catalog::Mode;
@@ -72,9 +73,7 @@ pub(crate) struct RedisFrontend {
     commands_processed: AtomicUsize,
     /// The number of connections that are blocked in `WAIT` or in a pop.
     blocked_clients: AtomicUsize,
-    /// The total size of the reply queues of all clients.
-    unsent_bytes: Arc<AtomicUsize>,
-    memory: crate::memory::MemoryBudget,
+    clients: ClientList,
     /// The cached key counts, indexed by database number.
     key_counts: Vec<Arc<KeyCountCache>>,
     started: Instant,
@@ -92,7 +91,6 @@ impl RedisFrontend {
         fixed_timeout: Option<Duration>,
         entropy: u64,
     ) -> Arc<Self> {
-        let memory = service.calls.shared.memory;
         Arc::new(Self {
             service,
             users,
@@ -101,8 +99,7 @@ impl RedisFrontend {
             databases,
             commands_processed: AtomicUsize::new(0),
             blocked_clients: AtomicUsize::new(0),
-            unsent_bytes: Arc::default(),
-            memory,
+            clients: ClientList::default(),
             started: Instant::now(),
             cursors: ScanCursors::new(entropy),
             scripts: ScriptEngine::default(),

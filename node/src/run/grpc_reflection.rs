@@ -7,6 +7,7 @@ use meridian_proto::admin::v1::backups_server::BackupsServer;
 use meridian_proto::admin::v1::diagnostics_server;
 use meridian_proto::admin::v1::nodes_server::NodesServer;
 use meridian_proto::admin::v1::transactions_server::TransactionsServer;
+use meridian_proto::admin::v1::usage_server::UsageServer;
 use meridian_proto::admin::v1::users_server::UsersServer;
 use meridian_proto::kv::v1::kv_server::KvServer;
 use meridian_proto::kv::v1::readers_server::ReadersServer;
@@ -18,7 +19,7 @@ use crate::service::{AdminService, KvService, ReadersService};
 
 /// The services that reflection lists. The descriptors also contain peer.v1, which is omitted
 /// because it is served only to nodes, on another address.
-const LISTED_SERVICES: [&str; 11] = [
+const LISTED_SERVICES: [&str; 12] = [
     <KvServer<KvService>>::NAME,
     <ReadersServer<ReadersService>>::NAME,
     <AdminServer<AdminService>>::NAME,
@@ -26,6 +27,7 @@ const LISTED_SERVICES: [&str; 11] = [
     <BackupsServer<AdminService>>::NAME,
     <UsersServer<AdminService>>::NAME,
     <TransactionsServer<AdminService>>::NAME,
+    <UsageServer<AdminService>>::NAME,
     diagnostics_server::SERVICE_NAME,
     "grpc.health.v1.Health",
     "grpc.reflection.v1.ServerReflection",

@@ -27,6 +27,7 @@ mod round_trip_monitor;
 mod servers;
 mod shutdown;
 mod stored_catalog;
+mod usage_monitor;
 
 use std::io::ErrorKind;
 use std::net::SocketAddr;
@@ -56,6 +57,7 @@ use crate::limits::{CONSOLE_CONNECTIONS_MAX, EXCESS_CONNECTIONS_MAX, SCRAPERS_MA
 use crate::links::Links;
 use crate::node_state::NodeState;
 use crate::rebuild::RebuildState;
+use crate::task::AbortOnDrop;
 use crate::tls::NodeTls;
 use damage_recovery::AfterStop;
 use shutdown::ShutdownSignals;
@@ -244,6 +246,10 @@ async fn serve_store(
     let listeners = BoundListeners::bind(config, max_connections, tls).await?;
     let node = RunningNode::start(config, Arc::clone(engine), tls).await?;
     let _certificates = tls.spawn_reloader();
+    let _evictions = AbortOnDrop(tokio::spawn(
+        Arc::clone(&node.calls.shared.client_buffers).run_evictions(),
+    ));
+    let _usage = usage_monitor::spawn(&node.calls, &node.engine);
     let shutdown_signals = ShutdownSignals::register(&node.calls.shared)?;
     let servers = servers::start(config, &node, listeners).await?;
     let _clocks = clock_monitor::spawn(&node.calls.shared);

@@ -10,6 +10,7 @@ use meridian_proto::admin::v1::backups_server::BackupsServer;
 use meridian_proto::admin::v1::diagnostics_server::DiagnosticsServer;
 use meridian_proto::admin::v1::nodes_server::NodesServer;
 use meridian_proto::admin::v1::transactions_server::TransactionsServer;
+use meridian_proto::admin::v1::usage_server::UsageServer;
 use meridian_proto::admin::v1::users_server::UsersServer;
 use meridian_proto::kv::v1::kv_server::KvServer;
 use meridian_proto::kv::v1::readers_server::ReadersServer;
@@ -31,10 +32,10 @@ use crate::connections::{LimitedListener, reject_if_over_limit, serve, wait_for_
 use crate::console::{self, Console, ConsoleSessions};
 use crate::limits::{LINK_MESSAGE_BYTES_MAX, REQUEST_BYTES_MAX, RESPONSE_BYTES_MAX, WINDOW_BYTES};
 use crate::links::{PeerService, RedisHandler, StatusProvider};
-use crate::metrics::{self, Scraper};
+use crate::metrics::{self, ConnectionCount, Scraper};
 use crate::redis::RedisFrontend;
 use crate::service::diagnostics::DiagnosticsService;
-use crate::service::{AdminService, KvService, ReadersService, StorageHandle};
+use crate::service::{AdminService, KvService, Metered, ReadersService, StorageHandle};
 
 const KEEPALIVE: Duration = Duration::from_secs(10);
 
@@ -89,6 +90,7 @@ pub(super) async fn start(
         calls: Arc::clone(&node.calls),
         engine: Arc::clone(&node.engine),
         access: access.clone(),
+        connections: ConnectionCount::new(listeners.clients.permits()),
     });
     let (health, services) = client_services(config, node, &admin, &scraper);
     let clients = client_server(&access, listeners.clients, services.clone(), clients_stop)?;
@@ -179,17 +181,25 @@ fn client_services(
     let backups = BackupsServer::new(admin.clone())
         .max_decoding_message_size(REQUEST_BYTES_MAX)
         .max_encoding_message_size(RESPONSE_BYTES_MAX);
-    let services = Routes::new(InterceptedService::new(kv, reject_if_over_limit))
-        .add_service(InterceptedService::new(readers, reject_if_over_limit))
-        .add_service(AdminServer::new(admin.clone()))
-        .add_service(NodesServer::new(admin.clone()))
-        .add_service(backups)
-        .add_service(UsersServer::new(admin.clone()))
-        .add_service(TransactionsServer::new(admin.clone()))
-        .add_service(DiagnosticsServer::new(DiagnosticsService::new(
-            config, scraper,
-        )))
-        .add_service(health_service);
+    let shared = &node.calls.shared;
+    let services = Routes::new(InterceptedService::new(
+        Metered::new(kv, shared),
+        reject_if_over_limit,
+    ))
+    .add_service(InterceptedService::new(
+        Metered::new(readers, shared),
+        reject_if_over_limit,
+    ))
+    .add_service(AdminServer::new(admin.clone()))
+    .add_service(NodesServer::new(admin.clone()))
+    .add_service(backups)
+    .add_service(UsersServer::new(admin.clone()))
+    .add_service(TransactionsServer::new(admin.clone()))
+    .add_service(UsageServer::new(admin.clone()))
+    .add_service(DiagnosticsServer::new(DiagnosticsService::new(
+        config, scraper,
+    )))
+    .add_service(health_service);
     (health, services)
 }
 

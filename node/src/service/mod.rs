@@ -7,16 +7,19 @@
 //! * `client_api`: the `Kv` service, which the Redis front end also calls in process.
 //! * `watch`: the `Watch` RPC of the `Kv` service.
 //! * `readers`: the `Readers` service, for parallel reads and cache invalidation.
-//! * `admin_api`: the `Admin`, `Nodes`, `Users` and `Backups` services.
+//! * `admin_api`: the `Admin`, `Nodes`, `Users`, `Usage` and `Backups` services.
 //! * `measurements`: the `Lag` and `Digest` RPCs of the `Admin` service.
 //! * `deadline` and `size_limit`: the time and size limits that the services share.
+//! * `metered` and `response_body`: the accounting of each call's rate, client and memory.
 
 pub(crate) mod admin_api;
 mod client_api;
 mod deadline;
 pub(crate) mod diagnostics;
 mod measurements;
+mod metered;
 mod readers;
+mod response_body;
 mod size_limit;
 mod watch;
 
@@ -27,9 +30,12 @@ use tonic::Request;
 
 use crate::access::{PasswordService, Permissions, Principal, UserDirectory};
 use crate::console::ConsoleSessions;
+use crate::convert::ApiError;
 use crate::core_client::CoreClient;
+use crate::memory::BufferAccount;
 
 pub(crate) use client_api::dispatch::{ShardOp, WireResponse, fresh_op_id};
+pub(crate) use metered::Metered;
 pub(crate) use readers::ReadersService;
 pub(crate) use watch::{ChangeSeen, KeyWaiters, RemoteShardPollers};
 
@@ -37,6 +43,12 @@ pub(crate) use watch::{ChangeSeen, KeyWaiters, RemoteShardPollers};
 fn permissions_of<T>(request: &Request<T>) -> Arc<Permissions> {
     let principal = request.extensions().get::<Principal>();
     principal.map_or_else(Arc::default, Principal::permissions)
+}
+
+/// Returns the account to which the buffers of a call are charged.
+fn account_of<T>(request: &Request<T>) -> Result<Arc<BufferAccount>, ApiError> {
+    let account = request.extensions().get().cloned();
+    account.ok_or_else(ApiError::login_failed)
 }
 
 /// The rights and the time limit with which a call is executed.

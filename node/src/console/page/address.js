@@ -13,6 +13,8 @@ function pageParameters() {
     switch (state.tab) {
         case "Node": return { node: state.node };
         case "Last hour": return { ...(hour.keyspace && { keyspace: hour.keyspace }), minutes: hour.steps / 6 };
+        case "Top": return { ...(usage.keyspace && { keyspace: usage.keyspace }), by: usage.by };
+        case "Slow requests": return { ...(usage.keyspace && { keyspace: usage.keyspace }) };
         case "Browse": return { keyspace: state.keyspace, ...bytesParameter("prefix", browse.prefix), ...bytesParameter("key", browse.key) };
         case "Conflicts": return { keyspace: state.keyspace };
         default: return {};
@@ -41,6 +43,8 @@ async function openRequestedAddress() {
     if (tab === "Last hour") {
         hour.keyspace = keyspace ?? "";
         hour.steps = SPANS.find(([steps]) => steps / 6 === Number(parameters.get("minutes")))?.[0] ?? hour.steps;
+    } else if (tab === "Top" || tab === "Slow requests") {
+        Object.assign(usage, { keyspace: keyspace ?? "", by: ORDERS.find((order) => order === parameters.get("by")) ?? usage.by });
     } else if (keyspace) {
         chooseKeyspace(keyspace);
     }

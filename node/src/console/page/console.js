@@ -5,9 +5,11 @@ const LOOK_MS = 1000, LOOK_TIMEOUT_MS = 3000;
 const PAGES = {
     Zones: { show: showZones },
     "Last hour": { show: showHour, load: loadHour, isDue: () => Date.now() - hour.askedAt > 10_000 },
+    Top: { show: showTop, load: loadUsage("top"), isDue: isUsageDue },
+    "Slow requests": { show: showSlowRequests, load: loadUsage("slow"), isDue: isUsageDue },
     Browse: { show: showBrowse, load: loadBrowse },
     Conflicts: { show: showConflicts, load: loadConflicts },
-    Keyspaces: { show: showKeyspaces },
+    Keyspaces: { show: showKeyspaces, load: loadUsage("sizes"), isDue: isUsageDue },
     Backups: { show: showBackups, load: loadRehearsal, isDue: () => true },
     Node: { show: showNode, hasNoTab: true },
 };
@@ -44,6 +46,7 @@ async function see() {
     Object.assign(state, { cluster, at: Date.now(), isStale: false });
     if (!keyspaceNamed(state.keyspace)) chooseKeyspace(cluster.keyspaces[0]?.name ?? "default");
     if (!keyspaceNamed(hour.keyspace)) hour.keyspace = "";
+    if (!keyspaceNamed(usage.keyspace)) usage.keyspace = "";
 }
 
 async function look() {

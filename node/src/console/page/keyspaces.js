@@ -67,6 +67,7 @@ function rateOf(keyspace) {
 
 function showKeyspaces() {
     const rows = state.cluster.keyspaces.map((keyspace) => [keyspace.name, keyspace.altering ? `${keyspace.mode}, change in progress` : keyspace.mode, keyspace.zones.join(", ") || "all",
-        keyspace.read_level, keyspace.shows || "siblings", { number: counted(keyspace, keyspace.keys) }, { number: counted(keyspace, keyspace.conflicts) }, { number: rateOf(keyspace) }, { number: keyspace.shards }]);
-    return [table(["Keyspace", "Mode", "Zones", "Read level", "Conflict policy", "Keys", "Keys in conflict", "Writes", "Shards"], rows), state.me.admin && rows.length > 0 && alterForm(keyspaceNamed(state.keyspace))];
+        keyspace.read_level, keyspace.shows || "siblings", { number: counted(keyspace, keyspace.keys) }, { number: counted(keyspace, keyspace.conflicts) }, { number: rateOf(keyspace) }, { number: keyspace.shards },
+        ...sizeCells(keyspace)]);
+    return [table(["Keyspace", "Mode", "Zones", "Read level", "Conflict policy", "Keys", "Keys in conflict", "Writes", "Shards", "Size", "Backlog", "Tombstones"], rows), state.me.admin && rows.length > 0 && alterForm(keyspaceNamed(state.keyspace))];
 }

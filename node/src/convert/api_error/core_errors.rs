@@ -67,6 +67,9 @@ impl ApiError {
             } => result
                 .retry_after(Duration::from_millis(retry_after_ms))
                 .with("lag_ms", lag_ms),
+            Error::QuotaExceeded {
+                bytes, max_bytes, ..
+            } => result.with("found", bytes).with("limit", max_bytes),
             Error::NotLeader { leader: None }
             | Error::SessionLost
             | Error::NoQuorum
@@ -139,9 +142,10 @@ pub(super) const fn grpc_code(error: &Error) -> Code {
             | UpdateError::WrongType,
         )
         | Error::LevelUnsupported { .. } => Code::FailedPrecondition,
-        Error::Overloaded { .. } | Error::DiskFull | Error::RateLimited { .. } => {
-            Code::ResourceExhausted
-        }
+        Error::Overloaded { .. }
+        | Error::DiskFull
+        | Error::QuotaExceeded { .. }
+        | Error::RateLimited { .. } => Code::ResourceExhausted,
         Error::TooLarge { .. } | Error::InvalidArgument { .. } | Error::OpIdReused { .. } => {
             Code::InvalidArgument
         }

@@ -11,6 +11,19 @@ use super::ApiError;
 use super::core_errors::grpc_code;
 
 impl ApiError {
+    /// Creates the error for a request beyond its user's rate limit.
+    pub(crate) fn user_rate_limited(user: &str, per_second: u32, retry_after: Duration) -> Self {
+        let message = format!(
+            "user {user} has exceeded its limit of {per_second} requests per second on this node; retry in {} ms, or raise the \
+             limit: kv user limit {user} RATE",
+            retry_after.as_millis()
+        );
+        Self::new("RATE_LIMITED", Code::ResourceExhausted, message)
+            .retry_after(retry_after)
+            .with("user", user)
+            .with("limit", per_second)
+    }
+
     /// Creates an error for an invalid argument of any kind.
     pub(crate) fn invalid(reason: &'static str, message: impl Into<String>) -> Self {
         Self::new(reason, Code::InvalidArgument, message)

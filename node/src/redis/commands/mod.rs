@@ -96,6 +96,7 @@ pub(super) enum LocalCommand {
     Info,
     Ping,
     Pubsub,
+    Slowlog,
     Time,
 }
 
@@ -335,6 +336,7 @@ pub(super) static ALL: &[CommandSpec] = &[
     data("sinter", -2, KeySpec::All, sets::combine),
     data("sinterstore", -3, KeySpec::All, sets::combine),
     members("sismember", 3),
+    other("slowlog", -2, CommandHandler::Local(LocalCommand::Slowlog)),
     members("smembers", 2),
     members("smismember", -3),
     data("smove", 4, KeySpec::FirstTwo, sets::smove),

@@ -10,8 +10,8 @@ use crate::redis_rejections::Cause;
 const DETAIL_CHARS_MAX: usize = 300;
 
 impl RedisSession {
-    /// Sends the reply to the command `name`.
-    pub(super) fn send_command_reply(&self, name: &[u8], reply: &Reply) {
+    /// Sends the reply to the command `name`, and returns its size.
+    pub(super) fn send_command_reply(&self, name: &[u8], reply: &Reply) -> usize {
         let replies = if let Reply::List(replies) = reply
             && name.eq_ignore_ascii_case(b"exec")
         {
@@ -26,7 +26,7 @@ impl RedisSession {
                 self.record_rejection(name, cause, message);
             }
         }
-        self.send_reply(reply);
+        self.replies.push(reply, self.protocol)
     }
 
     pub(in crate::redis) fn record_rejection(&self, name: &[u8], cause: Cause, message: &str) {

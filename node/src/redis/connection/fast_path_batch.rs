@@ -11,13 +11,13 @@ use crate::service::ShardOp;
 pub(in crate::redis) struct FastPathBatch {
     pub(in crate::redis) ops: Vec<ShardOp>,
     pub(super) formats: Vec<ReplyFormat>,
-    /// The name of each command.
-    pub(super) names: Vec<Bytes>,
+    /// The name and the size of each command.
+    pub(super) names: Vec<(Bytes, usize)>,
 }
 
 impl FastPathBatch {
-    pub(super) fn push(&mut self, name: Bytes, command: FastPathCommand) {
-        self.names.push(name);
+    pub(super) fn push(&mut self, name: Bytes, size_bytes: usize, command: FastPathCommand) {
+        self.names.push((name, size_bytes));
         self.ops.push(command.op);
         self.formats.push(command.format);
     }

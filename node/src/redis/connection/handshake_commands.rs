@@ -89,7 +89,7 @@ impl RedisSession {
         }
     }
 
-    /// Handles `CLIENT ID | GETNAME | SETNAME name | SETINFO attribute value | INFO`.
+    /// Handles `CLIENT ID | GETNAME | SETNAME name | SETINFO attribute value | INFO | LIST`.
     pub(in crate::redis) fn client(&mut self, args: &[Bytes]) -> Result<Reply, Reply> {
         match args {
             [_, subcommand] if is_keyword(subcommand, "ID") => {
@@ -105,8 +105,10 @@ impl RedisSession {
                 let renamed = self.set_name(name).map(|()| Reply::OK);
                 Ok(renamed.unwrap_or_else(|error| error))
             }
-            // The value is discarded. It is only useful in a list of the server's clients, which
-            // Meridian does not provide.
+            [_, subcommand, options @ ..] if is_keyword(subcommand, "LIST") => {
+                self.client_list(options)
+            }
+            // The value is discarded.
             [_, subcommand, attribute, _] if is_keyword(subcommand, "SETINFO") => {
                 if is_keyword(attribute, "LIB-NAME") || is_keyword(attribute, "LIB-VER") {
                     return Ok(Reply::OK);

@@ -15,10 +15,12 @@
 //! | `blocked_pop`, `pop_waiting`, `range_removal` | commands that wait for an element; removals that need several writes |
 //! | `handshake_commands`, `standalone_commands` | commands that act on the connection or on an entire keyspace |
 //! | `command_replies` | notices the replies that reject what Redis would run |
+//! | `command_usage` | the rate limit, the samples and the slow log |
 //! | `reply_queue` | the replies that the client has not read yet |
 
 pub(super) mod blocked_pop;
 mod command_replies;
+mod command_usage;
 mod fast_path;
 mod fast_path_batch;
 mod handshake_commands;
@@ -51,6 +53,8 @@ use crate::connections::{Connection, wait_for_shutdown};
 use crate::limits::{
     REDIS_COMMANDS_MAX, REDIS_READ_AHEAD_BYTES_MAX, REDIS_REPLIES_BYTES_MAX, REQUEST_BYTES_MAX,
 };
+use crate::memory::BufferAccount;
+use crate::usage::RequestSource;
 use session::RedisSession;
 
 /// How long input is still drained after the last reply, so that a client that is still sending can
@@ -91,6 +95,12 @@ pub(super) async fn serve_connection(
     let command_loop = CommandLoop {
         rules: session.principal.watch_rules(),
         store_validity: frontend.service.calls.shared.watch_store_validity(),
+        input_account: frontend
+            .service
+            .calls
+            .shared
+            .client_buffers
+            .open_account(session.remote.eviction.clone()),
         session,
         input: Some(&mut input),
         parser: RespParser::default(),
@@ -115,6 +125,8 @@ struct CommandLoop<'a> {
     /// The read half of the socket, or `None` after the client has sent its last byte.
     input: Option<&'a mut ReadHalf<Connection>>,
     parser: RespParser,
+    /// The account for large input that is held while the connection waits.
+    input_account: Arc<BufferAccount>,
     /// The buffer space to reserve for the next read.
     read_size: usize,
     may_be_idle: Arc<AtomicBool>,
@@ -162,11 +174,13 @@ impl CommandLoop<'_> {
         commands.truncate(http.unwrap_or(commands.len()));
         while !commands.is_empty() {
             self.wait_for_capacity().await?;
-            self.session.execute_next(&mut commands).await?;
+            let source = Arc::clone(&self.session.source);
+            RequestSource::scope(Some(source), self.session.execute_next(&mut commands)).await?;
             if let Some(blocked) = self.session.blocked.take() {
                 let name = blocked.name;
                 let reply = Box::pin(self.pop_or_wait(blocked)).await?;
                 self.session.send_command_reply(name.as_bytes(), &reply);
+                self.session.update_listing();
             }
         }
         if http.is_some() {
@@ -197,14 +211,20 @@ impl CommandLoop<'_> {
                 return Break(());
             };
             let buffer = &mut self.parser.buffer;
+            let eviction = self.session.remote.eviction.clone();
+            let account = &self.input_account;
             let disconnect = async {
-                while buffer.len() < REDIS_READ_AHEAD_BYTES_MAX {
+                let mut charge = account.charge(buffer.len());
+                while buffer.len() < READ_BYTES_MAX
+                    || buffer.len() < REDIS_READ_AHEAD_BYTES_MAX && !charge.buffers().is_full()
+                {
                     buffer.reserve(READ_BYTES_MIN);
                     if !matches!(input.read_buf(buffer).await, Ok(1..)) {
                         return;
                     }
+                    charge = account.charge(buffer.len());
                 }
-                std::future::pending::<()>().await;
+                eviction.cancelled().await;
             };
             let timeout = OptionFuture::from(blocked.deadline.map(tokio::time::sleep_until));
             tokio::select! {
@@ -254,21 +274,43 @@ impl CommandLoop<'_> {
 
     /// Waits until input arrives, or until the reply queue holds at most `drain_to` bytes.
     async fn wait_for_io(&mut self, drain_to: Option<usize>) -> ControlFlow<()> {
+        let queued = self
+            .session
+            .queued
+            .as_ref()
+            .map_or(0, |queued| queued.size_bytes);
+        let held = self.parser.pending_bytes() + queued;
+        // A client that is taking its replies has not stalled, however long its input waits.
+        let account = if drain_to.is_some() {
+            &self.session.reply_account
+        } else {
+            &self.input_account
+        };
+        let charge = (held > READ_BYTES_MAX).then(|| account.charge(held));
+        let buffers = &self.session.frontend.service.calls.shared.client_buffers;
+        let is_paused = charge.is_some() && buffers.is_full();
+
         let buffer = &mut self.parser.buffer;
         if buffer.is_empty() && buffer.try_reclaim(2 * READ_BYTES_MAX + 1) {
             // Release the memory that a long pipeline has allocated.
             *buffer = BytesMut::new();
         }
         let may_read = drain_to.is_none() || buffer.len() < REDIS_READ_AHEAD_BYTES_MAX;
-        let read = self.input.as_mut().filter(|_| may_read).map(|input| {
-            buffer.reserve(self.read_size);
-            input.read_buf(buffer)
-        });
+        let read = self
+            .input
+            .as_mut()
+            .filter(|_| may_read && !is_paused)
+            .map(|input| {
+                buffer.reserve(self.read_size);
+                input.read_buf(buffer)
+            });
         tokio::select! {
             biased;
             () = self.writer_done.notified() => return Break(()),
             () = wait_for_shutdown(self.shutdown.clone()) => return Break(()),
             () = self.session.replies.wait_until_at_most(drain_to.unwrap_or(0)), if drain_to.is_some() => {}
+            () = self.session.remote.eviction.cancelled(), if is_paused => return Break(()),
+            () = buffers.wait_until_not_full(), if is_paused => {}
             Ok(()) = self.rules.changed(), if self.session.subscriptions.is_some() => return self.session.recheck_subscriptions(),
             Ok(()) = self.store_validity.changed(), if self.session.subscriptions.is_some() => return self.session.recheck_subscriptions(),
             Some(read) = OptionFuture::from(read) => match read {

@@ -4,11 +4,9 @@
 //! Memory use is bounded in three ways:
 //! * The task that executes commands waits while the queue is full.
 //! * A subscriber that falls too far behind is disconnected.
-//! * A client that stops reading is disconnected, and sooner if the queues of all clients together
-//!   are too large.
+//! * A client that stops reading is disconnected, and sooner if the node is short of memory
+//!   (`memory::client_buffers`).
 
-use std::pin::pin;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -17,29 +15,29 @@ use tokio::io::{AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
-use crate::limits::SUBSCRIBER_BYTES_MAX;
-use crate::memory::MemoryBudget;
+use crate::limits::{REDIS_REPLIES_BYTES_MAX, SUBSCRIBER_BYTES_MAX};
+use crate::memory::{BufferAccount, BufferCharge};
 use crate::redis::protocol::output_buffer::OutputBuffer;
 use crate::redis::protocol::reply::{Reply, RespVersion};
 
-/// A client that reads nothing for this many seconds is disconnected.
-const STALLED_SECONDS_MAX: u32 = 60;
+/// A client that reads nothing for this long is disconnected.
+const STALL_TIME_MAX: Duration = Duration::from_mins(1);
 
 /// The replies and pub/sub messages that are waiting to be sent on one connection. The connection's
 /// task both drains the queue and waits for free capacity in it.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(in crate::redis) struct ReplyQueue {
     inner: Mutex<ReplyQueueState>,
     pushed: Notify,
     drained: Notify,
-    /// The total size of all reply queues on this node.
-    unsent_bytes: Arc<AtomicUsize>,
-    memory: MemoryBudget,
+    aborted: Notify,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct ReplyQueueState {
     buffer: OutputBuffer,
+    /// Covers `buffer`, and the chunks that are being written.
+    charge: BufferCharge,
     state: ReplyQueueStatus,
 }
 
@@ -53,29 +51,44 @@ enum ReplyQueueStatus {
 }
 
 impl ReplyQueue {
-    pub(in crate::redis) fn new(unsent_bytes: &Arc<AtomicUsize>, memory: MemoryBudget) -> Self {
+    pub(in crate::redis) fn new(account: &Arc<BufferAccount>) -> Self {
         Self {
-            memory,
-            unsent_bytes: Arc::clone(unsent_bytes),
-            ..Self::default()
+            inner: Mutex::new(ReplyQueueState {
+                buffer: OutputBuffer::default(),
+                charge: account.charge(0),
+                state: ReplyQueueStatus::default(),
+            }),
+            pushed: Notify::new(),
+            drained: Notify::new(),
+            aborted: Notify::new(),
         }
     }
 
-    pub(in crate::redis) fn push(&self, reply: &Reply, protocol: RespVersion) {
+    /// Queues a reply, and returns its encoded size.
+    pub(in crate::redis) fn push(&self, reply: &Reply, protocol: RespVersion) -> usize {
         let mut inner = self.lock();
-        if inner.state == ReplyQueueStatus::Open {
-            let before = inner.buffer.len();
-            reply.encode(protocol, &mut inner.buffer);
-            self.unsent_bytes
-                .fetch_add(inner.buffer.len() - before, Ordering::Relaxed);
-            self.pushed.notify_one();
+        if inner.state != ReplyQueueStatus::Open {
+            return 0;
         }
+
+        let before = inner.buffer.len();
+        reply.encode(protocol, &mut inner.buffer);
+        let added = inner.buffer.len() - before;
+        inner.charge.add(added);
+        self.pushed.notify_one();
+        added
     }
 
     /// Queues a pub/sub message. A publisher cannot wait for free capacity, so the connection is
     /// aborted if the queue is already too large.
     pub(in crate::redis) fn push_message(&self, reply: &Reply, protocol: RespVersion) {
-        if self.size_bytes() > SUBSCRIBER_BYTES_MAX {
+        let is_memory_short = self.lock().charge.buffers().is_full();
+        let bytes_max = if is_memory_short {
+            REDIS_REPLIES_BYTES_MAX
+        } else {
+            SUBSCRIBER_BYTES_MAX
+        };
+        if self.size_bytes() > bytes_max {
             self.abort();
         }
         self.push(reply, protocol);
@@ -117,34 +130,31 @@ impl ReplyQueue {
     }
 
     async fn write(&self, client: &mut (impl AsyncWrite + Unpin), mut bytes: impl Buf) -> bool {
-        let mut written = pin!(async {
+        let written = async {
             client.write_all_buf(&mut bytes).await?;
             client.flush().await
-        });
-        for _ in 0..STALLED_SECONDS_MAX {
-            if let Ok(written) = timeout(Duration::from_secs(1), &mut written).await {
-                return written.is_ok();
-            }
-            if self.is_aborted()
-                || self.unsent_bytes.load(Ordering::Relaxed) > self.memory.redis_unread_bytes()
-            {
-                break;
-            }
+        };
+        tokio::select! {
+            biased;
+            written = timeout(STALL_TIME_MAX, written) => matches!(written, Ok(Ok(()))),
+            () = self.aborted.notified() => false,
         }
-        false
     }
 
     async fn next_chunks(&self) -> Option<impl Buf + use<>> {
         loop {
             {
                 let mut inner = self.lock();
+                let unsent = inner.buffer.len();
+                inner.charge.shrink_to(unsent);
+
                 // Take three chunks, so that a large value is sent in one write with the framing
                 // before and after it.
                 let [head, body, tail]: [Bytes; 3] =
                     std::array::from_fn(|_| inner.buffer.pop_chunk().unwrap_or_default());
                 let bytes = head.chain(body).chain(tail);
                 if bytes.has_remaining() {
-                    self.release_bytes(bytes.remaining());
+                    self.drained.notify_one();
                     return Some(bytes);
                 }
                 if inner.state != ReplyQueueStatus::Open {
@@ -158,13 +168,12 @@ impl ReplyQueue {
     fn abort(&self) {
         let mut inner = self.lock();
         inner.state = ReplyQueueStatus::Aborted;
-        self.release_bytes(std::mem::take(&mut inner.buffer).len());
-        self.pushed.notify_one();
-    }
+        inner.buffer = OutputBuffer::default();
+        inner.charge.shrink_to(0);
 
-    fn release_bytes(&self, bytes: usize) {
-        self.unsent_bytes.fetch_sub(bytes, Ordering::Relaxed);
+        self.aborted.notify_one();
         self.drained.notify_one();
+        self.pushed.notify_one();
     }
 
     fn lock(&self) -> MutexGuard<'_, ReplyQueueState> {
@@ -178,7 +187,11 @@ mod tests {
     use tokio::time::Instant;
 
     use super::*;
-    use crate::limits::REDIS_UNREAD_BYTES_MAX;
+    use crate::memory::ClientBuffers;
+
+    fn queue_in(buffers: &Arc<ClientBuffers>) -> ReplyQueue {
+        ReplyQueue::new(&buffers.open_account(tokio_util::sync::CancellationToken::new()))
+    }
 
     fn mebibytes(count: usize) -> Reply {
         Reply::List(vec![Reply::Bulk(vec![0; 1 << 20].into()); count])
@@ -186,7 +199,7 @@ mod tests {
 
     #[tokio::test]
     async fn reply_is_sent_immediately_and_nothing_is_queued_after_close() {
-        let (queue, mut sent) = (ReplyQueue::default(), Vec::new());
+        let (queue, mut sent) = (queue_in(&ClientBuffers::new(usize::MAX)), Vec::new());
         queue.push(&Reply::OK, RespVersion::Resp2);
         assert_eq!(queue.next_chunks().await.unwrap().chunk(), b"+OK\r\n");
         queue.push(&Reply::Number(1), RespVersion::Resp2);
@@ -197,15 +210,26 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn stalled_client_is_disconnected_and_sooner_under_memory_pressure() {
-        for (size, seconds) in [(1, 60), ((REDIS_UNREAD_BYTES_MAX >> 20) + 1, 1)] {
-            let (queue, (mut client, _idle_peer)) = (ReplyQueue::default(), duplex(8));
-            queue.push(&mebibytes(size), RespVersion::Resp2);
-            let started = Instant::now();
-            queue.send_to(&mut client).await;
-            assert_eq!(started.elapsed().as_secs(), seconds);
-            assert!(queue.is_aborted());
-            assert_eq!(queue.unsent_bytes.load(Ordering::Relaxed), 0);
+    async fn stalled_client_is_disconnected_and_its_memory_is_released() {
+        let buffers = ClientBuffers::new(usize::MAX);
+        let (queue, (mut client, _idle_peer)) = (queue_in(&buffers), duplex(8));
+        queue.push(&mebibytes(2), RespVersion::Resp2);
+        assert!(buffers.used_bytes() > 2 << 20);
+
+        let started = Instant::now();
+        queue.send_to(&mut client).await;
+        assert_eq!(started.elapsed().as_secs(), 60);
+        assert!(queue.is_aborted());
+        assert_eq!(buffers.used_bytes(), 0);
+    }
+
+    #[test]
+    fn subscriber_may_fall_behind_less_while_memory_is_short() {
+        for (limit, is_aborted) in [(usize::MAX, false), (1 << 20, true)] {
+            let queue = queue_in(&ClientBuffers::new(limit));
+            queue.push_message(&mebibytes(2), RespVersion::Resp2);
+            queue.push_message(&mebibytes(2), RespVersion::Resp2);
+            assert_eq!(queue.is_aborted(), is_aborted);
         }
     }
 }

@@ -4,12 +4,13 @@ use std::collections::VecDeque;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use meridian_core::limits::VALUE_SIZE_BYTES_MAX;
 
 use super::blocked_pop::BlockedPop;
+use super::command_usage::CommandSummary;
 use super::fast_path::FastPathCommand;
 use super::fast_path_batch::FastPathBatch;
 use super::range_removal;
@@ -18,6 +19,7 @@ use super::{fast_path, key_chunks};
 use crate::access::Principal;
 use crate::connections::RemoteInfo;
 use crate::limits::REDIS_REPLIES_BYTES_MAX;
+use crate::memory::BufferAccount;
 use crate::redis::RedisFrontend;
 use crate::redis::backend::wait::LastWrite;
 use crate::redis::backend::{KeyspaceClient, OpResult};
@@ -25,6 +27,7 @@ use crate::redis::commands::{
     self, BlockingPop, CommandArgs, CommandFn, CommandHandler, CommandSpec, KeySpec, LocalCommand,
     MemberCommand, StandaloneCommand, parse_member_command,
 };
+use crate::redis::introspection::client_list::ListedClient;
 use crate::redis::introspection::server_commands;
 use crate::redis::protocol::errors;
 use crate::redis::protocol::reply::{Reply, RespVersion};
@@ -33,6 +36,7 @@ use crate::redis::pubsub::SessionSubscriptions;
 use crate::redis::transactions::read_set::WatchedKeys;
 use crate::redis::transactions::steps::{QueuedTransaction, TxnStep};
 use crate::service::ShardOp;
+use crate::usage::RequestSource;
 
 /// The maximum length of the name that a client sets with `SETNAME`.
 const NAME_BYTES_MAX: usize = 256;
@@ -53,6 +57,10 @@ pub(in crate::redis) struct RedisSession {
     pub(in crate::redis) watched: WatchedKeys,
     pub(in crate::redis) last_write: Option<LastWrite>,
     pub(in crate::redis) replies: Arc<ReplyQueue>,
+    pub(super) reply_account: Arc<BufferAccount>,
+    /// The client as the usage reports name it.
+    pub(in crate::redis) source: Arc<RequestSource>,
+    pub(in crate::redis) listing: Arc<ListedClient>,
     /// The connection's subscriptions, or `None` if it has none.
     pub(in crate::redis) subscriptions: Option<SessionSubscriptions>,
     /// The average size of the values that the last batch of pipelined commands read. The larger it
@@ -69,12 +77,28 @@ pub(in crate::redis) struct RedisSession {
 
 impl RedisSession {
     pub(in crate::redis) fn new(frontend: &Arc<RedisFrontend>, remote: RemoteInfo) -> Self {
+        let principal = remote
+            .principals
+            .connection_principal(&remote.caller, &frontend.users);
+        let source = RequestSource::redis(&principal, remote.address, b"");
+        let reply_account = frontend
+            .service
+            .calls
+            .shared
+            .client_buffers
+            .open_account(remote.eviction.clone());
+        let (id, replies) = (
+            frontend.allocate_client_id(),
+            Arc::new(ReplyQueue::new(&reply_account)),
+        );
+
         Self {
-            principal: remote
-                .principals
-                .connection_principal(&remote.caller, &frontend.users),
+            listing: frontend.clients.add(id, remote.address, &source, &replies),
+            principal,
+            source,
+            reply_account,
             frontend: Arc::clone(frontend),
-            id: frontend.allocate_client_id(),
+            id,
             remote,
             protocol: RespVersion::default(),
             name: Bytes::new(),
@@ -82,7 +106,7 @@ impl RedisSession {
             queued: None,
             watched: WatchedKeys::new(),
             last_write: None,
-            replies: Arc::new(ReplyQueue::new(&frontend.unsent_bytes, frontend.memory)),
+            replies,
             subscriptions: None,
             average_value_bytes: REDIS_REPLIES_BYTES_MAX / 2,
             has_quit: false,
@@ -94,6 +118,10 @@ impl RedisSession {
     /// Returns whether the client may run commands, because it has logged in or does not need to.
     pub(super) fn is_authenticated(&self) -> bool {
         !self.principal.permissions().is_denied()
+    }
+
+    pub(in crate::redis) const fn is_blocked(&self) -> bool {
+        self.blocked.is_some()
     }
 
     pub(in crate::redis) fn backend(&self) -> KeyspaceClient<'_> {
@@ -122,14 +150,43 @@ impl RedisSession {
         &mut self,
         commands: &mut VecDeque<ParsedCommand>,
     ) -> ControlFlow<()> {
-        let (batch, queued_write) = self.take_batch(commands);
+        let started = Instant::now();
+        let name = commands
+            .front()
+            .and_then(|command| command.args.first().cloned())
+            .unwrap_or_default();
+        self.listing.begin_command(&name, started);
+        if let Some(mut phases) = self.source.command() {
+            phases.clear();
+        }
+
+        let limit = match self.await_rate_limit(&name).await {
+            Ok(limit) => limit,
+            Err(error) => {
+                commands.pop_front();
+                if let Some(queued) = &mut self.queued {
+                    queued.is_aborted = true;
+                }
+                self.send_reply(&error);
+                return ControlFlow::Continue(());
+            }
+        };
+        let commands_max = limit
+            .as_ref()
+            .map_or(usize::MAX, |limit| 1 + limit.available());
+        let (batch, queued_write) = self.take_batch(commands, commands_max);
+        if let Some(limit) = limit {
+            limit.overdraw(batch.ops.len().saturating_sub(1));
+        }
+
         self.frontend
             .commands_processed
             .fetch_add(batch.ops.len().max(1), Ordering::Relaxed);
         if !batch.ops.is_empty() {
-            self.execute_batch(batch).await;
+            self.execute_batch(batch, started).await;
         } else if let Some(command) = commands.pop_front() {
-            self.execute_command(command, queued_write).await;
+            self.execute_command(command, queued_write, started).await;
+            self.update_listing();
         }
         if self.has_quit {
             ControlFlow::Break(())
@@ -143,6 +200,7 @@ impl RedisSession {
     fn take_batch(
         &self,
         commands: &mut VecDeque<ParsedCommand>,
+        commands_max: usize,
     ) -> (FastPathBatch, Option<FastPathCommand>) {
         let mut batch = FastPathBatch::default();
         if !self.is_authenticated() || self.queued.is_some() || self.is_in_subscriber_mode() {
@@ -158,6 +216,7 @@ impl RedisSession {
 
         let mut reads_left = (REDIS_REPLIES_BYTES_MAX / self.average_value_bytes.max(1)).max(1);
         while reads_left > 0
+            && batch.ops.len() < commands_max
             && let Some(command) = commands
                 .front()
                 .filter(|command| command.skipped_bytes == 0)
@@ -168,19 +227,20 @@ impl RedisSession {
                 return (batch, Some(fast));
             }
             reads_left -= usize::from(!fast.op.is_write());
+            let bytes = command.size_bytes();
             let name = commands
                 .pop_front()
                 .and_then(|command| command.args.into_iter().next());
-            batch.push(name.unwrap_or_default(), fast);
+            batch.push(name.unwrap_or_default(), bytes, fast);
         }
         (batch, None)
     }
 
-    async fn execute_batch(&mut self, batch: FastPathBatch) {
+    async fn execute_batch(&mut self, batch: FastPathBatch, started: Instant) {
         let (mut last_write, mut bytes) = (None, 0);
         let mut pending = batch.ops.iter().zip(&batch.formats).zip(&batch.names);
         let on_result = |result: OpResult| {
-            let Some(((op, format), name)) = pending.next() else {
+            let Some(((op, format), (name, command_bytes))) = pending.next() else {
                 return;
             };
             LastWrite::record(&mut last_write, LastWrite::from_result(op, &result));
@@ -188,7 +248,13 @@ impl RedisSession {
             if let Reply::Bulk(value) = &reply {
                 bytes += value.len();
             }
-            self.send_command_reply(name, &reply);
+            let command = CommandSummary {
+                name,
+                keys: op.key().map(std::slice::from_ref).unwrap_or_default(),
+                bytes: *command_bytes,
+                started,
+            };
+            self.record_command(&command, &reply, self.send_command_reply(name, &reply));
         };
         self.backend().execute_each(&batch.ops, on_result).await;
         let reads = batch.ops.iter().filter(|op| !op.is_write()).count();
@@ -198,23 +264,44 @@ impl RedisSession {
 
     /// Executes `command` by its general implementation. `fallback` is the same command as a single
     /// operation, which cannot conflict.
-    async fn execute_command(&mut self, command: ParsedCommand, fallback: Option<FastPathCommand>) {
+    async fn execute_command(
+        &mut self,
+        command: ParsedCommand,
+        fallback: Option<FastPathCommand>,
+        started: Instant,
+    ) {
         let name = command.args.first().cloned().unwrap_or_default();
+        let (bytes, mut keys) = (command.size_bytes(), None);
         let result = match self.validate_command(&command) {
-            Ok(spec) => self.dispatch(spec, command.args).await,
+            Ok(spec) => {
+                keys = self.reported_keys(&command.args);
+                self.dispatch(spec, command.args).await
+            }
             Err(error) => Err(error),
         };
         if let Some(fast) = fallback.filter(|_| result.as_ref().is_err_and(errors::is_contended)) {
             let mut batch = FastPathBatch::default();
-            batch.push(name, fast);
-            return Box::pin(self.execute_batch(batch)).await;
+            batch.push(name, bytes, fast);
+            return Box::pin(self.execute_batch(batch, started)).await;
         }
 
         if let Some(queued) = &mut self.queued {
             queued.is_aborted |= result.is_err();
+            queued.size_bytes += bytes;
         }
-        if let Ok(Some(reply)) | Err(reply) = result {
-            self.send_command_reply(&name, &reply);
+
+        let reply = result.unwrap_or_else(Some);
+        let reply_bytes = reply
+            .as_ref()
+            .map_or(0, |reply| self.send_command_reply(&name, reply));
+        if let Some(keys) = &keys {
+            let command = CommandSummary {
+                name: &name,
+                keys,
+                bytes,
+                started,
+            };
+            self.record_command(&command, &reply.unwrap_or(Reply::OK), reply_bytes);
         }
     }
 
@@ -383,6 +470,7 @@ impl RedisSession {
             (LocalCommand::Info, _) => self.info(args).await,
             (LocalCommand::Pubsub, _) => self.pubsub(args).await?,
             (LocalCommand::Client, _) => self.client(args)?,
+            (LocalCommand::Slowlog, _) => self.slowlog(args)?,
         })
     }
 
@@ -397,5 +485,11 @@ impl RedisSession {
         // Copy the name, so that it does not keep the large read buffer alive.
         self.name = Bytes::copy_from_slice(name);
         Ok(())
+    }
+}
+
+impl Drop for RedisSession {
+    fn drop(&mut self) {
+        self.frontend.clients.remove(self.id);
     }
 }

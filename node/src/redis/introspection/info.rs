@@ -146,7 +146,10 @@ fn memory(frontend: &RedisFrontend) -> Vec<String> {
             format!("used_memory_rss:{bytes}"),
         ]
     });
-    let queued = format!("mem_clients_normal:{}", frontend.unsent_bytes.load(Relaxed));
+    let queued = format!(
+        "mem_clients_normal:{}",
+        frontend.service.calls.shared.client_buffers.used_bytes()
+    );
     used.chain([
         queued,
         "maxmemory:0".into(),

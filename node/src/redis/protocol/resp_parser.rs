@@ -44,6 +44,10 @@ pub(in crate::redis) struct ParsedCommand {
 }
 
 impl ParsedCommand {
+    pub(in crate::redis) fn size_bytes(&self) -> usize {
+        self.args.iter().map(Bytes::len).sum()
+    }
+
     /// Returns whether this command is really a line of an HTTP request.
     ///
     /// A web page can make a browser send a request to this port, with lines of the page's choice
@@ -75,6 +79,11 @@ pub(in crate::redis) struct RespParser {
 }
 
 impl RespParser {
+    /// Returns the memory of the input that has not been returned as a command.
+    pub(in crate::redis) fn pending_bytes(&self) -> usize {
+        self.buffer.len() + self.stored_bytes + size_of_val(self.partial.args.as_slice())
+    }
+
     /// Returns the next command, or `None` if it has not been received completely.
     pub(in crate::redis) fn next_command(
         &mut self,

@@ -4,7 +4,7 @@
 const COMMANDS: &str = "acl bgrewriteaof bgsave bitcount bitfield bitfield_ro bitop bitpos blmpop bzmpop dump failover \
     fcall fcall_ro function geoadd geodist geohash geopos georadius georadius_ro georadiusbymember georadiusbymember_ro \
     geosearch geosearchstore getbit lastsave latency lcs lolwut memory migrate module monitor move object pfadd pfcount \
-    pfmerge psync randomkey replicaof restore role save setbit shutdown sintercard slaveof slowlog sort sort_ro spublish \
+    pfmerge psync randomkey replicaof restore role save setbit shutdown sintercard slaveof sort sort_ro spublish \
     ssubscribe sunsubscribe swapdb sync waitaof xack xadd xautoclaim xclaim xdel xgroup xinfo xlen xpending xrange xread \
     xreadgroup xrevrange xsetid xtrim zdiff zdiffstore zinter zintercard zrangestore zunion";
 

@@ -21,6 +21,7 @@ use crate::redis::RedisFrontend;
 use crate::redis::backend::KeyspaceClient;
 use crate::redis::protocol::errors;
 use crate::redis::protocol::reply::Reply;
+use crate::usage::{Phase, RequestSource};
 
 /// The queue in which the transactions of one node wait for their keys.
 pub(in crate::redis) type BatchQueue = KeyQueue<BatchMember, BatchResult>;
@@ -55,7 +56,10 @@ impl KeyspaceClient<'_> {
             match queue.enter(self.queue_keys(steps, frontend), member) {
                 Entered::Turn(turn, own) => (turn, own, false),
                 Entered::Waiting(id, mut receiver) => {
-                    let wakeup = match timeout(self.time_left(), &mut receiver).await {
+                    let queued = std::time::Instant::now();
+                    let waited = timeout(self.time_left(), &mut receiver).await;
+                    RequestSource::record_wait(Phase::LockWait, queued, None);
+                    let wakeup = match waited {
                         Ok(wakeup) => wakeup,
                         Err(_elapsed) if queue.leave(id) => return Err(contended_error()),
                         Err(_elapsed) => receiver.await,

@@ -20,6 +20,7 @@ use crate::limits::{REDIS_EXTRA_TIME_MAX, REDIS_FORWARD_BYTES_MAX, REDIS_HOT_KEY
 use crate::links::CallFailure;
 use crate::redis::backend::KeyspaceClient;
 use crate::redis::protocol::reply::{Reply, RespVersion};
+use crate::usage::{Phase, RequestSource};
 
 /// The interval at which a waiting node checks that the sequencer still sends heartbeats.
 const LIVENESS_INTERVAL: Duration = Duration::from_millis(100);
@@ -56,10 +57,13 @@ impl KeyspaceClient<'_> {
         let rpc = |mut node: crate::links::PeerRpcClient| async move {
             node.redis_transaction(request).await
         };
+        let sent = std::time::Instant::now();
         let response = tokio::select! {
             response = self.service.calls.links.try_call_peer(target, rpc) => response,
             () = self.wait_for_silence(target) => Err(CallFailure::Lost),
         };
+        RequestSource::record_wait(Phase::Forwarding, sent, Some(target));
+
         match response {
             Ok(response) if response.has_run => outcome_from_wire(steps, response).map(Some),
             Ok(_) | Err(CallFailure::NotSent) => Ok(None),

@@ -95,6 +95,8 @@ pub(in crate::redis) struct QueuedTransaction {
     /// Whether a command was rejected while being queued, so that `EXEC` must reject the entire
     /// transaction.
     pub(in crate::redis) is_aborted: bool,
+    /// The size of the commands that the client has sent since `MULTI`.
+    pub(in crate::redis) size_bytes: usize,
 }
 
 impl QueuedTransaction {

@@ -20,6 +20,7 @@ mod space_check;
 mod split_backups;
 mod status;
 mod torn_transactions;
+mod usage;
 mod user_import;
 mod users;
 mod zone_settings;

@@ -50,6 +50,7 @@ impl AdminService {
 
         let backlog = peer_status::zone_backlogs(&self.calls, &catalog, &groups).await;
         let (disk_free_bytes, disk_total_bytes) = shared.metrics.disk_space();
+        let sizes = shared.usage.sizes.borrow().clone();
         pb::StatusResponse {
             cluster: shared.cluster.clone(),
             zone: shared.zone_name.clone(),
@@ -101,6 +102,8 @@ impl AdminService {
             distant_zones: distant_zones(shared, &catalog),
             slow_disk_sync_us: shared.disk_latency.slow_sync_us(),
             redis_rejections: redis_rejections(shared),
+            largest_keyspaces: sizes.largest.clone(),
+            keyspaces_over_quota: sizes.over_quota(&catalog),
             stale_mirrors: mirrors.iter().filter_map(stale_mirror_to_wire).collect(),
         }
     }

@@ -25,6 +25,7 @@ use crate::convert::transactions::ShardComparisons;
 use crate::convert::{ApiError, sessions};
 use crate::cores::{CompletedRequest, CoreSubmission, RequestKind, ResponseQueue, ResponseTicket};
 use crate::service::KvService;
+use crate::usage::{PhaseTimer, RequestSource};
 use meridian_core::error::EffectStatus;
 
 /// The result of an operation as a `kv.v1` response message.
@@ -146,11 +147,15 @@ impl KvService {
             member_ops,
             authorized,
         } = prepared;
+        let started = Instant::now();
         let ticket = ResponseTicket {
             responses: Arc::clone(slot.replies),
             slot: slot.id,
             kind,
-            started: Instant::now(),
+            started,
+            timer: PhaseTimer::start(started),
+            source: RequestSource::current(),
+            request_bytes: 0,
             deadline_ns: self
                 .calls
                 .shared
@@ -217,6 +222,14 @@ impl KvService {
         keyspace: KeyspaceId,
     ) -> ApiError {
         let shared = &self.calls.shared;
+        if error == Error::DiskFull
+            && let largest = &shared.usage.sizes.borrow().largest
+            && !largest.is_empty()
+        {
+            let message = format!("{error}. {largest}");
+            return ApiError::from_core(error).with_message(message);
+        }
+
         let is_electing = error == Error::NoQuorum
             && catalog.keyspaces.get(&keyspace).is_some_and(|found| {
                 shared

@@ -8,6 +8,7 @@ use az::SaturatingAs;
 use meridian_core::error::EffectStatus;
 use meridian_proto::kv::v1 as kv;
 use meridian_proto::kv::v1::kv_server::Kv;
+use meridian_proto::trace::ACCEPTS_TRACEPARENT_KEY;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::dispatch::{ReplyDestination, ResponseMode, ShardOp, WireResponse};
@@ -21,7 +22,7 @@ use crate::cores::{CompletedRequest, ResponseQueue};
 use crate::limits::{BATCH_OPERATIONS_MAX, DEADLINE_DEFAULT};
 use crate::service::CallContext;
 use crate::service::watch::WatchStream;
-use crate::service::{KvService, deadline, permissions_of, size_limit};
+use crate::service::{KvService, account_of, deadline, permissions_of, response_body, size_limit};
 
 /// Returns whether a call's metadata has a mirror zone forward it to the home zone.
 fn is_forwarded<T>(request: &Request<T>) -> bool {
@@ -121,6 +122,15 @@ impl KvService {
             on_result(position, Err(ApiError::no_response(op_id)));
         }
         Ok(())
+    }
+
+    /// Counts the operations of a batch toward the user's rate limit. The call itself has counted as one.
+    fn count_batch<T>(&self, request: &Request<T>, operations: usize) {
+        let principal = request.extensions().get::<Principal>();
+        if let Some(limit) = principal.and_then(|user| self.calls.shared.usage.rate_limits.of(user))
+        {
+            limit.overdraw(operations.clamp(1, BATCH_OPERATIONS_MAX) - 1);
+        }
     }
 
     async fn execute_one<T>(
@@ -268,6 +278,7 @@ impl Kv for KvService {
         let timeout = deadline::from_header(request.metadata(), DEADLINE_DEFAULT);
         let limit = size_limit::from_header(request.metadata());
         let permissions = permissions_of(&request);
+        self.count_batch(&request, request.get_ref().keys.len());
         let kv::BatchGetRequest {
             keyspace,
             keys,
@@ -323,6 +334,7 @@ impl Kv for KvService {
         let timeout = deadline::from_header(request.metadata(), DEADLINE_DEFAULT);
         let limit = size_limit::from_header(request.metadata());
         let permissions = permissions_of(&request);
+        self.count_batch(&request, request.get_ref().writes.len());
         let kv::BatchWriteRequest { keyspace, writes } = request.into_inner();
         let ops: Vec<ShardOp> = writes.into_iter().map(write_to_op).collect();
         let keys = ops.iter().map(|op| op.key().cloned());
@@ -490,7 +502,13 @@ impl Kv for KvService {
         request: Request<Streaming<kv::OperateRequest>>,
     ) -> Result<Response<Self::OperateStream>, Status> {
         self.admit().map_err(|error| error.to_status())?;
-        Ok(Response::new(self.serve_operate(request)))
+        let account = account_of(&request).map_err(|error| error.to_status())?;
+
+        let mut response = response_body::streamed(self.serve_operate(request, account));
+        response
+            .metadata_mut()
+            .insert(ACCEPTS_TRACEPARENT_KEY, 1.into());
+        Ok(response)
     }
 
     async fn watch(
@@ -498,7 +516,9 @@ impl Kv for KvService {
         request: Request<kv::WatchRequest>,
     ) -> Result<Response<Self::WatchStream>, Status> {
         let stream = self.serve_watch(is_forwarded(&request), request).await;
-        stream.map(Response::new).map_err(|error| error.to_status())
+        stream
+            .map(response_body::streamed)
+            .map_err(|error| error.to_status())
     }
 }
 

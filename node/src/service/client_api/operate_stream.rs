@@ -15,6 +15,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use futures::Stream;
 use meridian_proto::kv::v1 as kv;
+use meridian_proto::trace::{TRACEPARENT_SEPARATOR, trace_id};
+use prost::Message as _;
 use tokio::sync::{Notify, watch};
 use tonic::{Request, Status, Streaming};
 
@@ -29,17 +31,20 @@ use crate::convert::transactions::ShardComparisons;
 use crate::core_client::CoreCall;
 use crate::cores::ResponseQueue;
 use crate::limits::{BATCH_OPERATIONS_MAX, STREAM_IN_FLIGHT_MAX};
+use crate::memory::{BufferAccount, BufferCharge};
 use crate::service::size_limit::PageBudget;
 use crate::service::{KvService, deadline, size_limit};
 use crate::task::AbortOnDrop;
+use crate::usage::RequestSource;
 
 pub(in crate::service) type OperateStream =
     Pin<Box<dyn Stream<Item = Result<kv::OperateResponse, Status>> + Send>>;
 
 /// The state of one `Operate` stream, shared by the task that reads its requests and the side that
 /// sends its responses.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct OperateState {
+    account: Arc<BufferAccount>,
     /// The size in bytes of the largest response that the client accepts.
     size_limit: usize,
     /// Becomes `true` when the connection is about to close.
@@ -49,7 +54,7 @@ struct OperateState {
     replies: Arc<ResponseQueue>,
     /// Results that are already encoded and ready to send: errors of operations that were rejected
     /// before submission, and results of operations that ran in a separate task, such as scans.
-    encoded: Mutex<Vec<kv::Outcome>>,
+    encoded: Mutex<Vec<(kv::Outcome, BufferCharge)>>,
     /// The number of operations whose outcome has not been sent yet.
     in_flight: AtomicUsize,
     capacity_freed: Notify,
@@ -85,10 +90,11 @@ impl OperateState {
     }
 
     fn push_outcome(&self, outcome: kv::Outcome) {
+        let charge = self.account.charge(outcome.encoded_len());
         self.encoded
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
-            .push(outcome);
+            .push((outcome, charge));
         self.replies.wake();
     }
 
@@ -113,6 +119,7 @@ impl KvService {
     pub(super) fn serve_operate(
         &self,
         request: Request<Streaming<kv::OperateRequest>>,
+        account: Arc<BufferAccount>,
     ) -> OperateStream {
         let limit =
             size_limit::from_header(request.metadata()).saturating_sub(size_limit::ENVELOPE_BYTES);
@@ -124,14 +131,27 @@ impl KvService {
             size_limit: limit,
             conn_closing: conn_closing.clone(),
             principal,
-            ..OperateState::default()
+            account,
+            replies: ResponseQueue::new(),
+            encoded: Mutex::default(),
+            in_flight: AtomicUsize::new(0),
+            capacity_freed: Notify::new(),
+            stamp_needed: AtomicBool::new(false),
+            input_ended: Mutex::default(),
         });
         let (service, reader_state) = (self.clone(), Arc::clone(&state));
+        // The stream outlives the trace of the request that has opened it.
+        let source = RequestSource::current().map(|source| source.with_trace(None));
         let reader = tokio::spawn(async move {
             loop {
                 reader_state.wait_for_capacity().await;
                 match incoming.message().await {
-                    Ok(Some(message)) => service.accept_message(message, &reader_state),
+                    Ok(Some(mut message)) => {
+                        let source = take_source(&mut message, source.as_ref());
+                        RequestSource::sync_scope(source, || {
+                            service.accept_message(message, &reader_state);
+                        });
+                    }
                     Ok(None) => break reader_state.end_input(Ok(())),
                     Err(status) => break reader_state.end_input(Err(status)),
                 }
@@ -139,6 +159,7 @@ impl KvService {
         });
         let responder = OperateResponder {
             service: self.clone(),
+            backlog_charge: state.account.charge(0),
             state,
             backlog: VecDeque::new(),
             node_closing: self.calls.shared.watch_closing(),
@@ -155,7 +176,7 @@ impl KvService {
 
     /// Validates the operations of one request message, and submits them as one batch to the
     /// threads that run their shards.
-    fn accept_message(&self, message: kv::OperateRequest, state: &Arc<OperateState>) {
+    fn accept_message(&self, mut message: kv::OperateRequest, state: &Arc<OperateState>) {
         let count = message.operations.len();
         if count == 0 {
             state.stamp_needed.store(true, Ordering::Release);
@@ -163,6 +184,10 @@ impl KvService {
             return;
         }
         state.in_flight.fetch_add(count, Ordering::Relaxed);
+        if count <= BATCH_OPERATIONS_MAX {
+            self.apply_rate_limit(&mut message.operations, state);
+        }
+
         let catalog = self.calls.shared.catalog();
         let permissions = state.permissions();
         let admitted = self.admit().and_then(|()| state.admit());
@@ -193,6 +218,31 @@ impl KvService {
             }
         }
         self.calls.cores.submit(batch);
+    }
+
+    /// Removes the operations that exceed the user's rate limit, and rejects them.
+    fn apply_rate_limit(&self, operations: &mut Vec<kv::Operation>, state: &Arc<OperateState>) {
+        let limits = &self.calls.shared.usage.rate_limits;
+        let Some(limit) = state.principal.as_ref().and_then(|user| limits.of(user)) else {
+            return;
+        };
+        let excess = operations.split_off(limit.take(operations.len()));
+        let Some(timeout) = excess
+            .iter()
+            .map(|operation| deadline::from_ms(operation.deadline_ms))
+            .min()
+        else {
+            return;
+        };
+
+        let ids: Vec<u64> = excess.iter().map(|operation| operation.id).collect();
+        let state = Arc::clone(state);
+        tokio::spawn(async move {
+            let error = limit.reject(ids.len(), timeout).await;
+            for id in ids {
+                state.push_outcome(error_outcome(id, error.clone()));
+            }
+        });
     }
 
     /// Converts one operation from the stream into a request for its shard. Returns `None` if the
@@ -259,7 +309,7 @@ impl KvService {
             size_limit: state.size_limit,
         };
         let permissions = state.permissions();
-        tokio::spawn(async move {
+        RequestSource::spawn(async move {
             let page = service.scan_page(&name, &permissions, scan, timeout, options);
             let outcome = match page.await {
                 Ok(page) => kv::Outcome {
@@ -289,7 +339,7 @@ impl KvService {
         let requests: Vec<CoreCall> = requests.collect::<Result<_, ApiError>>()?;
         let (service, state) = (self.clone(), Arc::clone(state));
         let (id, timeout) = (slot.id, slot.timeout);
-        tokio::spawn(async move {
+        RequestSource::spawn(async move {
             let outcome = match service.validate_shards(requests, timeout).await {
                 Ok(holds) => kv::Outcome {
                     id,
@@ -303,6 +353,19 @@ impl KvService {
         });
         Ok(())
     }
+}
+
+/// Removes the `traceparent` from a message, if it has one, and returns the source of its operations.
+fn take_source(
+    message: &mut kv::OperateRequest,
+    stream: Option<&Arc<RequestSource>>,
+) -> Option<Arc<RequestSource>> {
+    let Some((name, traceparent)) = message.keyspace.split_once(TRACEPARENT_SEPARATOR) else {
+        return stream.cloned();
+    };
+    let trace = trace_id(traceparent);
+    message.keyspace.truncate(name.len());
+    stream.map(|source| source.with_trace(trace))
 }
 
 /// Completes when the connection is about to close.
@@ -342,6 +405,7 @@ struct OperateResponder {
     state: Arc<OperateState>,
     /// Outcomes that did not fit in the previous message, with their encoded sizes.
     backlog: VecDeque<(kv::Outcome, usize)>,
+    backlog_charge: BufferCharge,
     node_closing: watch::Receiver<bool>,
     conn_closing: Option<watch::Receiver<bool>>,
     /// Signals a jump of the node's clock, after which the client is sent the new time immediately.
@@ -358,7 +422,7 @@ impl OperateResponder {
             if self.finished {
                 return None;
             }
-            // Results count toward the node's memory budget only until they are collected.
+            // Results count toward the stream's share of the memory for responses until they are collected.
             if self.backlog.is_empty() {
                 self.collect_ready();
             }
@@ -408,12 +472,18 @@ impl OperateResponder {
             }
         }
         let encoded = &self.state.encoded;
-        outcomes.append(&mut encoded.lock().unwrap_or_else(PoisonError::into_inner));
+        let encoded = std::mem::take(&mut *encoded.lock().unwrap_or_else(PoisonError::into_inner));
+        outcomes.extend(encoded.into_iter().map(|(outcome, _)| outcome));
         let limit = self.state.size_limit;
         let sized = outcomes
             .into_iter()
             .map(|outcome| size_limit::check_outcome(outcome, limit));
         self.backlog.extend(sized);
+        self.backlog_charge.add(self.backlog_bytes());
+    }
+
+    fn backlog_bytes(&self) -> usize {
+        self.backlog.iter().map(|(_, bytes)| bytes).sum()
     }
 
     /// Builds the next response message from as many of the unsent results in `backlog` as fit, and
@@ -428,6 +498,7 @@ impl OperateResponder {
         self.state
             .in_flight
             .fetch_sub(outcomes.len(), Ordering::Relaxed);
+        self.backlog_charge.shrink_to(self.backlog_bytes());
         self.state.capacity_freed.notify_one();
         kv::OperateResponse {
             outcomes,

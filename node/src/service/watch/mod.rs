@@ -3,7 +3,7 @@
 //!
 //! Each watcher has a task that reads pages of changes (`change_source`) and puts them into a small
 //! bounded queue. The task stops reading while the queue is full, and ends the watch if the client
-//! consumes nothing for too long.
+//! consumes nothing for too long. Pages and messages count against the node's budget for client buffers.
 //!
 //! Writes never wait for a watcher. The threads that apply them only signal which shards have
 //! changed.
@@ -30,7 +30,7 @@ use meridian_core::api::watch::{ChangesQuery, ChangesRequest};
 use meridian_core::catalog::users::Permission;
 use meridian_core::catalog::{Catalog, Keyspace};
 use meridian_core::ids::{GroupId, KeyspaceId, ShardId};
-use meridian_core::limits::KEY_SIZE_BYTES_MAX;
+use meridian_core::limits::{KEY_SIZE_BYTES_MAX, VALUE_SIZE_BYTES_MAX};
 use meridian_core::reads::watch::{
     self, ChangePosition, WatchPageLimits, WatchResult, WatchSelection, WatchedChange,
 };
@@ -51,6 +51,7 @@ use crate::limits::{
     PAGE_BYTES_MAX, WATCH_MESSAGES_MAX, WATCH_PAGE_BYTES, WATCH_PAGE_CHANGES,
     WATCH_PROGRESS_INTERVAL, WATCH_SKIPPED_MAX, WATCH_TIMEOUT, WATCHERS_MAX,
 };
+use crate::memory::BufferCharge;
 use change_source::ChangeSource;
 pub(crate) use key_waiters::{ChangeSeen, KeyWaiters};
 use meridian_core::error::EffectStatus;
@@ -93,6 +94,7 @@ impl KvService {
         call: tonic::Request<kv::WatchRequest>,
     ) -> Result<WatchStream, ApiError> {
         self.admit()?;
+        let account = super::account_of(&call)?;
         let (metadata, mut extensions, request) = call.into_parts();
         let principal = extensions.remove::<Principal>();
         let principal = principal.ok_or_else(ApiError::login_failed)?;
@@ -122,7 +124,7 @@ impl KvService {
         } else {
             watch_revisions::open(&scope, self.calls.shared.zone, &request.from, shards)?
         };
-        let (sender, receiver) = queue::bounded(WATCH_MESSAGES_MAX, WATCH_TIMEOUT);
+        let (sender, receiver) = queue::bounded(WATCH_MESSAGES_MAX, WATCH_TIMEOUT, account);
         let task = WatchTask {
             service: self.clone(),
             catalog: Arc::clone(&catalog),
@@ -221,7 +223,9 @@ impl WatchTask {
             batch.sort_by_key(|shard| Some(*shard) <= last_read);
             batch.truncate(SHARDS_PER_READ);
             last_read = batch.last().copied();
-            for (shard, page) in self.read_pages(batch).await? {
+            for (shard, page, charge) in self.read_pages(batch).await? {
+                // The page is counted again when it becomes a message.
+                drop(charge);
                 if !self.send_page(shard, page).await? {
                     behind.remove(&shard);
                 }
@@ -283,7 +287,7 @@ impl WatchTask {
     async fn read_pages(
         &mut self,
         shards: Vec<ShardId>,
-    ) -> Result<Vec<(ShardId, WatchResult)>, ApiError> {
+    ) -> Result<Vec<(ShardId, WatchResult, BufferCharge)>, ApiError> {
         let query = |shard: ShardId| {
             let request = ChangesRequest::Page {
                 after: *self.positions.get(&shard)?,
@@ -293,8 +297,23 @@ impl WatchTask {
             let group = *self.groups.get(&shard)?;
             Some(ChangesQuery { group, request })
         };
-        let queries = shards.into_iter().filter_map(query).collect();
-        self.source.read(&self.catalog, queries).await
+        let queries: Vec<_> = shards.into_iter().filter_map(query).collect();
+
+        let expected_bytes = VALUE_SIZE_BYTES_MAX.max(queries.len() * WATCH_PAGE_BYTES);
+        let _space = self
+            .service
+            .calls
+            .shared
+            .client_buffers
+            .reserve(expected_bytes)
+            .await;
+        let pages = self.source.read(&self.catalog, queries).await?;
+
+        let charged = pages.into_iter().map(|(shard, page)| {
+            let charge = self.sender.account.charge(page_bytes(&page));
+            (shard, page, charge)
+        });
+        Ok(charged.collect())
     }
 
     /// Sends a page of changes to the client, and returns whether the shard has more changes.
@@ -374,6 +393,16 @@ impl WatchTask {
         let message = self.message(last, self.revision()?);
         self.sender.send(message).await
     }
+}
+
+fn page_bytes(page: &WatchResult) -> usize {
+    let WatchResult::Page { changes, .. } = page else {
+        return 0;
+    };
+    changes
+        .iter()
+        .map(|change| change.key.len() + change.content.size_bytes())
+        .sum()
 }
 
 /// Splits `events`, in order, into batches that each fit in one message. Always returns at least

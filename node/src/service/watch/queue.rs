@@ -4,33 +4,42 @@
 //! before it.
 
 use std::future::Future;
+use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_proto::kv::v1 as kv;
+use prost::Message as _;
 use tokio::sync::{mpsc, oneshot};
 
 use super::WatchStream;
 use crate::convert::ApiError;
+use crate::memory::{BufferAccount, BufferCharge};
 use crate::task::AbortOnDrop;
 
 /// The sending half of a watch's response queue. It is owned by the task that reads the changes.
 pub(super) struct EventSender {
-    messages: mpsc::Sender<kv::WatchResponse>,
+    messages: mpsc::Sender<(kv::WatchResponse, BufferCharge)>,
     timeout: Duration,
+    pub(super) account: Arc<BufferAccount>,
 }
 
 /// The receiving half of a watch's response queue, which becomes the gRPC response stream.
 pub(super) struct EventReceiver {
-    messages: mpsc::Receiver<kv::WatchResponse>,
+    messages: mpsc::Receiver<(kv::WatchResponse, BufferCharge)>,
 }
 
 /// Creates a queue that holds at most `capacity` messages. A send fails if the queue stays full for
 /// `timeout`.
-pub(super) fn bounded(capacity: usize, timeout: Duration) -> (EventSender, EventReceiver) {
+pub(super) fn bounded(
+    capacity: usize,
+    timeout: Duration,
+    account: Arc<BufferAccount>,
+) -> (EventSender, EventReceiver) {
     let (sender, receiver) = mpsc::channel(capacity);
     let event_sender = EventSender {
         messages: sender,
         timeout,
+        account,
     };
     (event_sender, EventReceiver { messages: receiver })
 }
@@ -39,7 +48,8 @@ impl EventSender {
     /// Queues a message, waiting for free capacity if necessary. Fails if the client consumes
     /// nothing within the timeout.
     pub(super) async fn send(&self, message: kv::WatchResponse) -> Result<(), ApiError> {
-        match tokio::time::timeout(self.timeout, self.messages.send(message)).await {
+        let charge = self.account.charge(message.encoded_len());
+        match tokio::time::timeout(self.timeout, self.messages.send((message, charge))).await {
             Ok(Ok(())) => Ok(()),
             // The receiver has been dropped, so no client will see this error.
             Ok(Err(_)) => Err(ApiError::draining()),
@@ -49,7 +59,10 @@ impl EventSender {
 
     /// Queues an optional message without waiting. The message is dropped if the queue is full.
     pub(super) fn send_or_drop(&self, message: kv::WatchResponse) {
-        drop(self.messages.try_send(message));
+        if let Ok(slot) = self.messages.try_reserve() {
+            let charge = self.account.charge(message.encoded_len());
+            slot.send((message, charge));
+        }
     }
 }
 
@@ -72,7 +85,7 @@ impl EventReceiver {
         };
         Box::pin(futures::stream::unfold(state, |mut state| async move {
             let next = match state.messages.recv().await {
-                Some(message) => Ok(message),
+                Some((message, _charge)) => Ok(message),
                 None => Err(state.end_error.take()?.await.ok()?.to_status()),
             };
             Some((next, state))
@@ -81,7 +94,7 @@ impl EventReceiver {
 }
 
 struct WatchStreamState {
-    messages: mpsc::Receiver<kv::WatchResponse>,
+    messages: mpsc::Receiver<(kv::WatchResponse, BufferCharge)>,
     end_error: Option<oneshot::Receiver<ApiError>>,
     _task: AbortOnDrop,
 }
@@ -91,6 +104,11 @@ mod tests {
     use super::*;
     use futures::StreamExt as _;
     use tonic::Code;
+
+    fn account() -> Arc<BufferAccount> {
+        crate::memory::ClientBuffers::new(usize::MAX)
+            .open_account(tokio_util::sync::CancellationToken::new())
+    }
 
     fn message(n: u8) -> kv::WatchResponse {
         kv::WatchResponse {
@@ -110,7 +128,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn stalled_reader_gets_the_queued_messages_and_then_an_error() {
-        let (event_sender, event_receiver) = bounded(2, Duration::from_secs(10));
+        let (event_sender, event_receiver) = bounded(2, Duration::from_secs(10), account());
         let mut stream = event_receiver.into_stream(fill(event_sender));
         let first = stream.next().await.unwrap().unwrap();
         assert_eq!(first, message(0));
@@ -132,7 +150,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn optional_message_is_dropped_when_the_queue_is_full() {
-        let (event_sender, event_receiver) = bounded(1, Duration::from_secs(10));
+        let (event_sender, event_receiver) = bounded(1, Duration::from_secs(10), account());
         event_sender.send_or_drop(message(1));
         event_sender.send_or_drop(message(2));
         drop(event_sender);

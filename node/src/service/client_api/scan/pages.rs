@@ -1,7 +1,7 @@
 //! Reads one page of a scan from every shard, and encodes the merged result.
 
 use std::borrow::Cow;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use az::SaturatingAs;
 use bytes::Bytes;
@@ -22,6 +22,7 @@ use crate::convert::maps::require_whole;
 use crate::convert::request_scope::RequestScope;
 use crate::convert::responses::{mirror_to_wire, read_level_to_wire as level_to_wire};
 use crate::convert::{ApiError, sessions};
+use crate::limits::SCAN_RESERVATION_BYTES;
 use crate::limits::SESSION_SIZE_BYTES_MAX;
 use crate::service::KvService;
 use crate::service::client_api::dispatch::ResponseMode;
@@ -123,6 +124,18 @@ impl KvService {
         let requests = requests
             .map(|call| call.with_forwarding(options.forward))
             .collect();
+
+        let (started, buffers) = (Instant::now(), &self.calls.shared.client_buffers);
+        let Ok(_space) =
+            tokio::time::timeout(timeout, buffers.reserve(SCAN_RESERVATION_BYTES)).await
+        else {
+            let what = "the memory for unsent responses".to_owned();
+            return Err(ApiError::from_core(meridian_core::Error::Overloaded {
+                what,
+            }));
+        };
+        let timeout = timeout.saturating_sub(started.elapsed());
+
         let results = self.calls.call_all(requests, timeout).await;
         let (mut seen, mut age_ms) = (Vec::new(), Some(0));
         for (position, result) in results.into_iter().enumerate() {

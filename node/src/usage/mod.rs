@@ -1,0 +1,59 @@
+//! Measures and limits how clients use this node.
+//!
+//! | module | responsibility |
+//! |---|---|
+//! | `source` | the client and the trace on whose behalf a task runs |
+//! | `phases` | divides the duration of a request |
+//! | `requests` | passes completed requests to the sampler and the slow log |
+//! | `sampler`, `top` | samples requests in fixed memory, and ranks the samples |
+//! | `timed_request`, `slow_log` | keeps the latest slow requests |
+//! | `viewer` | decides which requests and keys a caller may see |
+//! | `sizes`, `monitored_sizes` | adds up the sizes of a keyspace's shards |
+//! | `rate_limits` | limits the request rate of each user |
+//!
+//! Invariant: a key leaves this module for a client only through a [`Viewer`], and never in a metric or a log line.
+
+mod monitored_sizes;
+mod phases;
+mod rate_limits;
+mod requests;
+mod sampler;
+pub(crate) mod sizes;
+mod slow_log;
+mod source;
+mod timed_request;
+pub(crate) mod top;
+mod viewer;
+
+use std::time::Duration;
+
+use tokio::sync::watch;
+
+pub(crate) use monitored_sizes::MonitoredSizes;
+pub(crate) use phases::{Phase, PhaseTimer};
+pub(crate) use rate_limits::RateLimit;
+pub(crate) use requests::record_completed;
+pub(crate) use sampler::{Load, Sample};
+pub(crate) use source::RequestSource;
+pub(crate) use timed_request::{TimedRequest, log_if_slow};
+pub(crate) use viewer::{Viewer, reported_key};
+
+/// The usage records of one node.
+#[derive(Debug)]
+pub(crate) struct NodeUsage {
+    pub(crate) sampler: sampler::Sampler,
+    pub(crate) slow_log: slow_log::SlowLog,
+    pub(crate) rate_limits: rate_limits::RateLimits,
+    pub(crate) sizes: watch::Sender<MonitoredSizes>,
+}
+
+impl NodeUsage {
+    pub(crate) fn new(slow_threshold: Duration) -> Self {
+        Self {
+            sampler: sampler::Sampler::default(),
+            slow_log: slow_log::SlowLog::new(slow_threshold),
+            rate_limits: rate_limits::RateLimits::default(),
+            sizes: watch::Sender::default(),
+        }
+    }
+}

@@ -1,0 +1,60 @@
+//! Decides whether a request is slow, and describes it for the slow log.
+
+use std::time::Duration;
+
+use az::SaturatingAs;
+use meridian_core::catalog::{Keyspace, Mode};
+use meridian_proto::admin::v1::SlowRequest;
+
+use super::phases::PhaseTimes;
+use super::{RequestSource, reported_key};
+use crate::limits::SLOW_REQUEST_ROUND_TRIPS;
+use crate::node_state::NodeState;
+
+/// A completed request or Redis command.
+pub(crate) struct TimedRequest<'a> {
+    pub(crate) source: &'a RequestSource,
+    pub(crate) keyspace: &'a Keyspace,
+    pub(crate) operation: &'a str,
+    pub(crate) key: Option<&'a [u8]>,
+    pub(crate) outcome: &'a str,
+    pub(crate) duration: Duration,
+    pub(crate) phases: PhaseTimes,
+}
+
+/// Adds a request to the slow log if it has taken longer than its keyspace should.
+pub(crate) fn log_if_slow(shared: &NodeState, request: &TimedRequest<'_>) {
+    let log = &shared.usage.slow_log;
+    let round_trips = if request.keyspace.policy.mode == Mode::Sync {
+        SLOW_REQUEST_ROUND_TRIPS
+    } else {
+        0
+    };
+    if request.duration < log.threshold + shared.round_trips.longest() * round_trips {
+        return;
+    }
+
+    let total_us = request.duration.as_micros().saturating_as();
+    let target = request
+        .phases
+        .forwarded_to
+        .and_then(|node| shared.served_by_node(node));
+    log.push(SlowRequest {
+        id: 0,
+        at_ms: shared.clock.times().wall_ms,
+        node: shared.node_name.clone(),
+        keyspace: request.keyspace.name.clone(),
+        operation: request.operation.to_owned(),
+        key: request.key.map(reported_key),
+        client: Some((*request.source.client).clone()),
+        outcome: request.outcome.to_owned(),
+        trace_id: request
+            .source
+            .trace_id
+            .map(|id| format!("{id:032x}"))
+            .unwrap_or_default(),
+        total_us,
+        phases: request.phases.to_wire(total_us),
+        forwarded_to: target.map(|target| target.node).unwrap_or_default(),
+    });
+}
