@@ -62,6 +62,12 @@ const ROWS: &[(&str, &str, &str)] = &[
     ),
     ("admin.v1.Diagnostics", "Diagnose", OPERATORS),
     ("admin.v1.Transactions", "Torn", OPERATORS),
+    ("admin.v1.Usage", "Sizes Top SlowLog", USERS),
+    (
+        "admin.v1.Usage",
+        "SetMaxSize SetRateLimit RateLimits",
+        OPERATORS,
+    ),
     ("admin.v1.Users", "Whoami", USERS),
     (
         "admin.v1.Users",
@@ -70,7 +76,7 @@ const ROWS: &[(&str, &str, &str)] = &[
     ),
     (
         "peer.v1.Peer",
-        "Link DataLink Join Users Look Subscribed History Scripts PageHashes Replicas Rebuild StoredValue Space RedisTransaction",
+        "Link DataLink Join Users Look Subscribed History Scripts PageHashes Replicas Rebuild StoredValue Space RedisTransaction ReplicaSizes Top SlowLog",
         NODES,
     ),
     ("grpc.health.v1.Health", "Check List Watch", ALL),

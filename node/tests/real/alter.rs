@@ -26,7 +26,7 @@ async fn alter(cluster: &Cluster, mode: &str) {
 }
 
 /// Returns the keyspace's mode as reported by each node.
-async fn modes(cluster: &Cluster) -> Vec<String> {
+pub(crate) async fn modes(cluster: &Cluster) -> Vec<String> {
     let mut modes = Vec::new();
     for node in ALL {
         let name = "default".into();

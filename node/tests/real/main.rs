@@ -66,6 +66,8 @@ mod promotion;
 #[cfg(test)]
 mod quorum_recovery;
 #[cfg(test)]
+mod quotas;
+#[cfg(test)]
 mod readers;
 #[cfg(test)]
 mod rebuilds;
@@ -109,6 +111,8 @@ mod tls;
 mod transaction_levels;
 #[cfg(test)]
 mod transactions;
+#[cfg(test)]
+mod usage_reports;
 #[cfg(test)]
 mod wan_links;
 #[cfg(test)]

@@ -4,7 +4,7 @@ use meridian_client::{Client, ReadOptions, WriteOptions};
 use meridian_proto::admin::v1::DiagnoseRequest;
 use meridian_proto::kv::v1 as kv;
 
-use crate::cluster::{Cluster, TIMEOUT};
+use crate::cluster::{Cluster, TIMEOUT, eventually};
 
 /// With this limit, four values of a mebibyte fill the budget for pending writes or unsent responses.
 const SMALL_LIMIT: &str = "memory_limit_bytes = 134217728";
@@ -61,4 +61,53 @@ async fn reads_that_other_nodes_forward_do_not_exhaust_the_memory_of_the_leader(
         let growth = cluster.peak_memory_mib(node) - before;
         assert!(growth < 150, "node {node} grew by {growth} MiB");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn stalled_watchers_stay_within_the_budget_and_do_not_block_one_that_reads() {
+    let cluster = Cluster::prepare(&[1], &[]);
+    cluster.set_config(SMALL_LIMIT);
+    let cluster = cluster.start_all();
+    cluster.put_until_acknowledged(0, "config", "v").await;
+    let mut watchers = Vec::new();
+    for _ in 0..50 {
+        let request = kv::WatchRequest {
+            keys: Some(kv::watch_request::Keys::Key("config".into())),
+            ..Default::default()
+        };
+        let mut watcher = cluster
+            .kv(0)
+            .await
+            .watch(request)
+            .await
+            .unwrap()
+            .into_inner();
+        watcher.message().await.unwrap();
+        watchers.push(watcher);
+    }
+    let before = cluster.peak_memory_mib(0);
+
+    for letter in 'a'..='l' {
+        let value = letter.to_string().repeat(1_000_000);
+        let is_written = |event: &kv::WatchEvent| event.value == value;
+        let receive = async {
+            while !watchers[0]
+                .message()
+                .await
+                .unwrap()
+                .unwrap()
+                .events
+                .iter()
+                .any(is_written)
+            {}
+        };
+        let (written, received) = tokio::join!(
+            eventually(async || cluster.put(0, "config", &value).await),
+            tokio::time::timeout(TIMEOUT, receive)
+        );
+        written.unwrap();
+        received.unwrap();
+    }
+    let growth = cluster.peak_memory_mib(0) - before;
+    assert!(growth < 150, "the node grew by {growth} MiB");
 }

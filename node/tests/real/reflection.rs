@@ -60,6 +60,7 @@ async fn both_reflection_versions_list_exactly_the_client_facing_services() {
         "admin.v1.Diagnostics",
         "admin.v1.Nodes",
         "admin.v1.Transactions",
+        "admin.v1.Usage",
         "admin.v1.Users",
         "grpc.health.v1.Health",
         "grpc.reflection.v1.ServerReflection",

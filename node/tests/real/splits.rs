@@ -31,7 +31,7 @@ async fn shard_count(cluster: &Cluster, node: usize) -> u32 {
 }
 
 /// Multiplies the shard count, and returns the new one once every node has it.
-async fn split(cluster: &Cluster, factor: u32) -> u32 {
+pub(crate) async fn split(cluster: &Cluster, factor: u32) -> u32 {
     let shards = shard_count(cluster, 0).await * factor;
     let started = eventually(async || cluster.admin(0).await.keyspace_alter(request(shards)).await);
     started.await.unwrap();

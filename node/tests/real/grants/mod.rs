@@ -228,7 +228,7 @@ async fn every_rpc_is_allowed_only_for_users_whose_roles_permit_it() {
     assert!(again.list(pb::UserListRequest {}).await.is_ok());
 }
 
-fn reason(status: &Status) -> String {
+pub(crate) fn reason(status: &Status) -> String {
     let details = status.get_error_details();
     details
         .error_info()
@@ -265,7 +265,7 @@ impl OperatorClients {
 }
 
 /// Wraps `message` in a request that authenticates as `alice` with `password`.
-fn auth<T>(password: &str, message: T) -> Request<T> {
+pub(crate) fn auth<T>(password: &str, message: T) -> Request<T> {
     let mut request = Request::new(message);
     let header = format!("Basic {}", STANDARD.encode(format!("alice:{password}")));
     request

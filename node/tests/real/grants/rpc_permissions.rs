@@ -313,7 +313,7 @@ fn keyspace_calls() -> Vec<RpcCase> {
 ///
 /// Batches and similar RPCs are authorized per operation, so an empty one requires no permission on
 /// any key.
-const EMPTY_CALLS: [(&str, &str, RequiredPermission); 13] = [
+const EMPTY_CALLS: [(&str, &str, RequiredPermission); 15] = [
     (
         "kv.v1.Kv",
         "Hello BatchGet BatchWrite Operate ViewClose",
@@ -345,6 +345,16 @@ const EMPTY_CALLS: [(&str, &str, RequiredPermission); 13] = [
         RequiredPermission::Admin,
     ),
     ("admin.v1.Transactions", "Torn", RequiredPermission::Admin),
+    (
+        "admin.v1.Usage",
+        "Sizes Top SlowLog",
+        RequiredPermission::AnyGrant,
+    ),
+    (
+        "admin.v1.Usage",
+        "SetMaxSize SetRateLimit RateLimits",
+        RequiredPermission::Admin,
+    ),
     ("admin.v1.Users", "Whoami", RequiredPermission::Identity),
     (
         "admin.v1.Users",
@@ -353,7 +363,7 @@ const EMPTY_CALLS: [(&str, &str, RequiredPermission); 13] = [
     ),
     (
         "peer.v1.Peer",
-        "Link DataLink Join Users Look Subscribed History Scripts PageHashes Replicas Rebuild StoredValue Space RedisTransaction",
+        "Link DataLink Join Users Look Subscribed History Scripts PageHashes Replicas Rebuild StoredValue Space RedisTransaction ReplicaSizes Top SlowLog",
         RequiredPermission::Node,
     ),
     (
