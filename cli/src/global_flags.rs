@@ -130,6 +130,8 @@ const fn selects_keyspace(command: &ClusterCommand) -> bool {
         command,
         ClusterCommand::Lag(_)
             | ClusterCommand::Digest(_)
+            | ClusterCommand::Top(_)
+            | ClusterCommand::Slowlog(_)
             | ClusterCommand::Role(RoleCommand::Grant(_) | RoleCommand::Revoke(_))
             | ClusterCommand::Failover { .. }
             | ClusterCommand::Promote(_)
@@ -172,6 +174,8 @@ mod tests {
         for line in [
             "--session f -k a --forward put k v",
             "-k a lag",
+            "-k a top",
+            "-k a slowlog",
             "failover a --to b",
             "--zone a --json status",
             "certs user ann",

@@ -41,7 +41,7 @@ impl ClusterCommand {
     /// reader closes the pipe.
     pub(crate) fn only_prints(&self) -> bool {
         let is_stdout = |export: &ExportArgs| export.file == Path::new("-");
-        matches!(self, Self::Scan(_) | Self::Conflicts(_))
+        matches!(self, Self::Scan(_) | Self::Conflicts(_) | Self::Top(_))
             || matches!(self, Self::Export(export) if is_stdout(export))
     }
 

@@ -41,6 +41,8 @@ const SECTIONS: [(&str, &[&str]); 7] = [
         "Zones and nodes",
         &[
             "status",
+            "top",
+            "slowlog",
             "console",
             "health",
             "lag",

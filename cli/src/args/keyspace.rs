@@ -24,16 +24,19 @@ pub(crate) enum KeyspaceCommand {
         /// reach other zones as a whole. Cannot be changed later
         #[arg(long)]
         hash_tags: bool,
+        /// Reject writes that add data once the keyspace has this size, such as 10GiB [default: none]
+        #[arg(long, value_name = "SIZE", value_parser = super::usage::max_size)]
+        max_size: Option<u64>,
     },
     /// Change the replication mode or settings of a keyspace while it stays online, and wait for the change to finish
     Alter(AlterArgs),
-    /// Show the settings of a keyspace
+    /// Show the size and settings of a keyspace
     Show {
         /// Keyspace name
         #[arg(value_parser = parse::name)]
         name: String,
     },
-    /// List all keyspaces with their settings
+    /// List all keyspaces with their sizes and settings
     List,
     /// Let a keyspace grant locks again after a zone has lost its data. Clients may still hold locks that were recorded in the lost
     /// data, so the keyspace rejects lock requests until those locks have expired. This command skips that wait. Use it only if no

@@ -33,6 +33,7 @@ mod replication_policy;
 #[cfg(test)]
 mod tests;
 mod txn;
+mod usage;
 mod users;
 
 pub(crate) use backup::{
@@ -68,6 +69,7 @@ pub(crate) use replication_policy::{AlterArgs, PolicyArgs};
 #[cfg(test)]
 pub(crate) use replication_policy::{ConflictPolicy, Mode};
 pub(crate) use txn::TxnArgs;
+pub(crate) use usage::{SlowlogArgs, TopArgs, TopOrder};
 pub(crate) use users::{GrantArgs, GrantScopeArgs, RoleCommand, UserCommand};
 
 /// The version string: the release, followed by the commit if `KV_COMMIT` was set at build time.
@@ -259,6 +261,10 @@ pub(crate) enum ClusterCommand {
     Divergence(DivergenceArgs),
     /// Show the state of zones, nodes and keyspaces, and any problems
     Status,
+    /// Show the busiest keyspaces, clients, keys and shards. The rates are those of the last five seconds, estimated from samples
+    Top(TopArgs),
+    /// List the latest slow requests, and where each spent its time
+    Slowlog(SlowlogArgs),
     /// Print a single-use login link for the web console. The link is valid for 10 minutes
     Console,
     /// Show the replication lag and backlog between zones

@@ -126,6 +126,11 @@ pub(crate) struct AlterArgs {
         "read_level", "conflicts", "keep_losers", "read_leases", "pops", "cancel",
     ])]
     pub(crate) shards: Option<u32>,
+    /// Reject writes that add data once the keyspace has this size, such as 10GiB. `none` removes the quota
+    #[arg(long, value_name = "SIZE", value_parser = super::usage::max_size, conflicts_with_all = [
+        "PolicyArgs", "no_max_lag", "shards", "cancel",
+    ])]
+    pub(crate) max_size: Option<u64>,
     /// Cancel a change that is still in progress
     #[arg(long, conflicts_with_all = [
         "mode", "zones", "witness", "ack", "on_zone_loss", "home", "interval", "max_lag", "on_breach", "no_max_lag",

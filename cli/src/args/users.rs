@@ -78,6 +78,15 @@ pub(crate) enum UserCommand {
     },
     /// List the users and their roles
     List,
+    /// Limit the requests per second that each node accepts from a user
+    Limit {
+        /// User name
+        #[arg(value_parser = parse::name)]
+        name: String,
+        /// Requests per second, or `none` to remove the limit
+        #[arg(value_parser = super::usage::rate)]
+        rate: u32,
+    },
     /// Export all users, roles, grants and password hashes. Keyspace backups do not include them
     Export {
         /// File to write, readable only by its owner [default: standard output]

@@ -3,7 +3,7 @@
 //! * Data: `keys`, `txn`, `locks` and `backup`.
 //! * Administration: `keyspaces`, `cluster`, `users` and `kubernetes`. They change the catalog (the
 //!   cluster metadata) through `control`.
-//! * Monitoring: `status`, `debug_bundle`, `lag` and `digest`. The last two query each zone through
+//! * Monitoring: `status`, `usage`, `debug_bundle`, `lag` and `digest`. The last two query each zone through
 //!   `zone_query`.
 //! * Shared helpers: `confirm`, `signals`, `broken_pipe` and `process_tree`.
 
@@ -24,6 +24,7 @@ mod process_tree;
 pub(crate) mod signals;
 mod status;
 mod txn;
+mod usage;
 mod users;
 mod zone_query;
 
@@ -94,6 +95,8 @@ async fn dispatch(app: &mut App<'_>, command: ClusterCommand) -> CommandResult {
             Box::pin(keyspaces::promote_mirror::divergence(app, args)).await
         }
         ClusterCommand::Status => status::run(app).await,
+        ClusterCommand::Top(args) => Box::pin(usage::top::run(app, args)).await,
+        ClusterCommand::Slowlog(args) => Box::pin(usage::slowlog::run(app, args)).await,
         ClusterCommand::Console => cluster::console::run(app).await,
         ClusterCommand::Health { local: true } => status::liveness(app).await,
         ClusterCommand::Health { local: false } => status::health(app).await,

@@ -73,7 +73,7 @@ pub(in crate::commands) async fn run(
             app, admin, keyspace, remaining,
         ))
         .await?;
-        if let Some(line) = incomplete_zones::describe(&keyspace) {
+        if let Some(line) = super::options::describe_incomplete_zones(&keyspace) {
             app.out.hint(&format!("warning: {line}"));
             warnings.push(line);
         }

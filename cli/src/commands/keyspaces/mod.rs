@@ -8,7 +8,9 @@ mod alter;
 mod alter_warnings;
 mod incomplete_zones;
 pub(super) mod mirror;
+mod options;
 pub(super) mod promote_mirror;
+mod sizes;
 mod split_checks;
 
 use std::time::{Duration, Instant};
@@ -30,12 +32,13 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 pub(crate) async fn run(app: &mut App<'_>, command: KeyspaceCommand) -> CommandResult {
     let admin = app.client().await?.admin();
-    let keyspaces = match command {
+    match command {
         KeyspaceCommand::Create {
             name,
             policy,
             shards,
             hash_tags,
+            max_size,
         } => {
             let request = wire::KeyspaceCreateRequest {
                 name: request_name(&name, hash_tags),
@@ -43,32 +46,30 @@ pub(crate) async fn run(app: &mut App<'_>, command: KeyspaceCommand) -> CommandR
                 shards,
                 policy: Some(policy.to_wire()),
             };
-            let created = control::change(&admin, ResendPolicy::Never, |node| {
-                let request = request.clone();
-                async move { node.keyspace_create(request).await }
-            });
-            let created = Box::pin(created).await?;
-            control::await_propagation(app, &admin).await;
-            created.keyspace.into_iter().collect()
+            Box::pin(create(app, &admin, request, max_size)).await
         }
-        KeyspaceCommand::Alter(args) => return Box::pin(alter::run(app, &admin, args)).await,
-        KeyspaceCommand::Show { name } => {
-            let survey = CatalogSurvey::take(&admin).await;
-            vec![alter::fetch_keyspace(&survey, &admin, &name).await?]
+        KeyspaceCommand::Alter(AlterArgs {
+            name,
+            max_size: Some(max_bytes),
+            ..
+        }) => {
+            sizes::set_quota(app, &admin, &name, max_bytes).await?;
+            let shown = show_one(app, &admin, &name).await;
+            shown.map_err(|failure| failure.after_change("the quota was changed"))
         }
+        KeyspaceCommand::Alter(args) => Box::pin(alter::run(app, &admin, args)).await,
+        KeyspaceCommand::Show { name } => show_one(app, &admin, &name).await,
         KeyspaceCommand::List => {
             let listed = control::read(&admin, |node| async move {
                 node.keyspace_list(wire::KeyspaceListRequest {}).await
             });
-            listed.await?.keyspaces
+            sizes::show(app, &admin, &listed.await?.keyspaces).await
         }
         KeyspaceCommand::Unlock {
             name,
             zone,
             confirm: send,
-        } => {
-            return unlock(app, &admin, name, zone, send).await;
-        }
+        } => unlock(app, &admin, name, zone, send).await,
         KeyspaceCommand::Delete {
             name,
             confirm: send,
@@ -85,11 +86,36 @@ pub(crate) async fn run(app: &mut App<'_>, command: KeyspaceCommand) -> CommandR
             deleted.await?;
             control::await_propagation(app, &admin).await;
             app.out.hint(&format!("keyspace {} deleted", request.name));
-            Vec::new()
+            Ok(CommandStatus::Success)
         }
-    };
-    show(app, &keyspaces)?;
+    }
+}
+
+async fn create(
+    app: &mut App<'_>,
+    admin: &Admin,
+    request: wire::KeyspaceCreateRequest,
+    max_bytes: Option<u64>,
+) -> CommandResult {
+    let created = control::change(admin, ResendPolicy::Never, |node| {
+        let request = request.clone();
+        async move { node.keyspace_create(request).await }
+    });
+    let created = Box::pin(created).await?.keyspace;
+    control::await_propagation(app, admin).await;
+
+    if let Some((keyspace, max_bytes)) = created.as_ref().zip(max_bytes) {
+        let limited = sizes::set_quota(app, admin, &keyspace.name, max_bytes).await;
+        limited.map_err(|failure| failure.after_change("the keyspace was created"))?;
+    }
+    show(app, created.as_slice())?;
     Ok(CommandStatus::Success)
+}
+
+async fn show_one(app: &mut App<'_>, admin: &Admin, name: &str) -> CommandResult {
+    let survey = CatalogSurvey::take(admin).await;
+    let keyspace = alter::fetch_keyspace(&survey, admin, name).await?;
+    sizes::show(app, admin, &[keyspace]).await
 }
 
 /// Returns the name under which a request creates, backs up or restores a keyspace.
@@ -191,7 +217,7 @@ pub(super) fn show(app: &mut App<'_>, keyspaces: &[wire::Keyspace]) -> std::io::
                 keyspace.name.clone(),
                 keyspace.mode.clone(),
                 keyspace.shards.to_string(),
-                format_options(keyspace),
+                options::format_options(keyspace),
             ]
         })
         .collect();
@@ -219,64 +245,12 @@ pub(crate) async fn failover(
         policy,
         no_max_lag: false,
         shards: None,
+        max_size: None,
         cancel: false,
         no_wait: false,
         wait,
     };
     Box::pin(alter::run(app, &admin, args)).await
-}
-
-/// Formats the keyspace's replication policy, except for its mode, as the equivalent command-line
-/// flags. If a policy change is in progress, appends its progress.
-fn format_options(keyspace: &wire::Keyspace) -> String {
-    let policy = keyspace.policy.clone().unwrap_or_default();
-    let duration = human_format::duration;
-    let read_level =
-        Some(human_format::read_level(&policy)).filter(|level| level != "linearizable");
-    let conflicts = Some(policy.conflicts.clone()).filter(|name| name != "siblings");
-    let flags = [
-        ("zones", policy.zones.join(",")),
-        ("witness", policy.witness),
-        ("ack", policy.ack),
-        ("on-zone-loss", policy.on_zone_loss),
-        ("home", policy.home),
-        ("read-leases", policy.read_leases),
-        ("pops", policy.pops),
-        ("interval", duration(policy.interval_ms)),
-        ("max-lag", duration(policy.max_lag_ms)),
-        ("on-breach", policy.on_breach),
-        ("read-level", read_level.unwrap_or_default()),
-        ("conflicts", conflicts.unwrap_or_default()),
-        ("keep-losers", duration(policy.keep_losers_ms.unwrap_or(0))),
-    ];
-    let parts = flags.iter().filter(|(_, value)| !value.is_empty());
-    let mut parts: Vec<_> = parts
-        .map(|(flag, value)| format!("--{flag} {value}"))
-        .collect();
-    parts.extend(keyspace.hash_tags.then(|| "--hash-tags".to_owned()));
-    if let Some(altering) = &keyspace.altering {
-        let change = if altering.shards > keyspace.shards {
-            format!("splitting into {} shards", altering.shards)
-        } else {
-            format!(
-                "changing to {} mode",
-                altering.to.clone().unwrap_or_default().mode
-            )
-        };
-        parts.push(format!(
-            "({change}, which moves the data to new Raft groups. Step 1, initial copy: {} of {} new groups \
-             done. Step 2, stop writes: {} of {} old groups done. Step 3, final copy: {} new groups done. Still waiting for \
-             {})",
-            altering.filled,
-            altering.successor_groups,
-            altering.sealed,
-            altering.old_groups,
-            altering.ready,
-            altering.waits_for.join(", ")
-        ));
-    }
-    parts.extend(incomplete_zones::describe(keyspace).map(|line| format!("({line})")));
-    parts.join(" ")
 }
 
 /// Waits until every responding node knows of the keyspace, so that the next command can be sent to

@@ -3,6 +3,7 @@
 mod export_format;
 mod import_export;
 mod output;
+mod rate_limits;
 pub(crate) mod roles;
 
 use bytes::Bytes;
@@ -63,6 +64,7 @@ pub(crate) async fn run(app: &mut App<'_>, command: UserCommand) -> CommandResul
     let admin = app.client().await?.admin();
     match command {
         UserCommand::List => list_users(app, &admin).await,
+        UserCommand::Limit { name, rate } => rate_limits::set(app, &admin, &name, rate).await,
         UserCommand::Export { file } => import_export::export(app, &admin, file.as_deref()).await,
         UserCommand::Import { file } => Box::pin(import_export::import(app, &admin, &file)).await,
         UserCommand::Check {
@@ -228,11 +230,14 @@ pub(crate) async fn whoami(app: &mut App<'_>) -> CommandResult {
 
 async fn list_users(app: &mut App<'_>, admin: &Admin) -> CommandResult {
     let listed = fetch_users(admin).await?;
+    let rates = rate_limits::fetch(app, admin).await;
+
     if app.out.json {
         for user in &listed.users {
             app.out.object(&json!({
                 "user": user.name, "roles": user.roles, "life": user.life,
                 "has_password": user.has_password, "deleted": user.deleted,
+                "rate_limit": rates.get(&user.name),
             }))?;
         }
         return Ok(CommandStatus::Success);
@@ -248,7 +253,8 @@ async fn list_users(app: &mut App<'_>, admin: &Admin) -> CommandResult {
             0 => "none revoked".to_owned(),
             life => format!("earlier certificates revoked; issue new ones with `kv certs user NAME --life {life}`"),
         };
-        [user.name.clone(), roles, password.to_owned(), life]
+        let rate = rates.get(&user.name).map(|rate| format!("{rate}/s"));
+        [user.name.clone(), roles, password.to_owned(), life, rate.unwrap_or_default()]
     });
     let rows: Vec<_> = rows.collect();
     if rows.is_empty() {
@@ -257,7 +263,7 @@ async fn list_users(app: &mut App<'_>, admin: &Admin) -> CommandResult {
              certificate can also administer the cluster");
         return Ok(CommandStatus::Success);
     }
-    let header = ["user", "roles", "password", "certificates"];
+    let header = ["user", "roles", "password", "certificates", "rate limit"];
     app.out.line(&human_format::table(header, &rows))?;
     Ok(CommandStatus::Success)
 }

@@ -1,0 +1,113 @@
+//! Prints keyspaces with their sizes, and sets size quotas.
+
+use meridian_client::Admin;
+use meridian_client::proto::admin::v1 as wire;
+use serde_json::{Value, json};
+
+use crate::app::App;
+use crate::commands::control::{self, ResendPolicy};
+use crate::commands::usage::optional_details;
+use crate::exit::{CommandResult, CommandStatus, Failure};
+use crate::human_format;
+
+/// Sets the quota of a keyspace, or removes it if `max_bytes` is 0.
+pub(super) async fn set_quota(
+    app: &mut App<'_>,
+    admin: &Admin,
+    name: &str,
+    max_bytes: u64,
+) -> Result<(), Failure> {
+    let change = control::change(admin, ResendPolicy::Safe, |node| async move {
+        let keyspace = name.to_owned();
+        node.keyspace_max_size(wire::MaxSizeRequest {
+            keyspace,
+            max_bytes,
+        })
+        .await
+    });
+    Box::pin(change).await?;
+
+    control::await_propagation(app, admin).await;
+    Ok(())
+}
+
+pub(super) async fn show(
+    app: &mut App<'_>,
+    admin: &Admin,
+    keyspaces: &[wire::Keyspace],
+) -> CommandResult {
+    let response = admin
+        .any_node(|node| async move { node.keyspace_sizes(wire::SizesRequest {}).await })
+        .await;
+    let sizes = optional_details(app, "sizes", response)
+        .unwrap_or_default()
+        .keyspaces;
+    let size_of =
+        |keyspace: &wire::Keyspace| sizes.iter().find(|size| size.keyspace == keyspace.name);
+
+    if app.out.json {
+        for keyspace in keyspaces {
+            app.out.object(&to_json(keyspace, size_of(keyspace)))?;
+        }
+    } else if !keyspaces.is_empty() {
+        let rows: Vec<_> = keyspaces
+            .iter()
+            .map(|keyspace| to_row(keyspace, size_of(keyspace)))
+            .collect();
+        let header = [
+            "keyspace",
+            "mode",
+            "shards",
+            "keys",
+            "size",
+            "backlog",
+            "tombstones",
+            "options",
+        ];
+        app.out.line(&human_format::table(header, &rows))?;
+    }
+    Ok(CommandStatus::Success)
+}
+
+fn to_row(keyspace: &wire::Keyspace, size: Option<&wire::KeyspaceSize>) -> [String; 8] {
+    let cell =
+        |format: fn(&wire::KeyspaceSize) -> String| size.map_or_else(|| "?".to_owned(), format);
+    [
+        keyspace.name.clone(),
+        keyspace.mode.clone(),
+        keyspace.shards.to_string(),
+        cell(|size| size.keys.to_string()),
+        cell(format_size),
+        cell(|size| human_format::bytes(size.backlog_bytes)),
+        cell(|size| size.tombstones.to_string()),
+        super::options::format_options(keyspace),
+    ]
+}
+
+fn format_size(size: &wire::KeyspaceSize) -> String {
+    let bound = if size.complete { "" } else { "at least " };
+    let quota = size
+        .max_bytes
+        .map(|max| format!(" of {}", human_format::bytes(max)));
+    format!(
+        "{bound}{}{}",
+        human_format::bytes(size.bytes),
+        quota.unwrap_or_default()
+    )
+}
+
+fn to_json(keyspace: &wire::Keyspace, size: Option<&wire::KeyspaceSize>) -> Value {
+    let mut object = crate::json::keyspace(keyspace);
+    if let Some((fields, size)) = object.as_object_mut().zip(size) {
+        let size = json!({
+            "keys": size.keys,
+            "bytes": size.bytes,
+            "backlog_bytes": size.backlog_bytes,
+            "tombstones": size.tombstones,
+            "max_bytes": size.max_bytes,
+            "complete": size.complete,
+        });
+        fields.insert("size".to_owned(), size);
+    }
+    object
+}
