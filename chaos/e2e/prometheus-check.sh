@@ -39,6 +39,13 @@ source "$environment"
 kv backup create "$work/backup" >/dev/null
 kv keyspace create mirrored --mode snapshot --home us-east --interval 1s >/dev/null
 
+# These metrics exist only with a quota, a rate limit and a failed request.
+kv keyspace alter default --max-size 1GiB >/dev/null
+kv user create limited --role reader >/dev/null
+kv user limit limited 100 >/dev/null
+kv put taken yes >/dev/null
+! kv put taken again --if-absent 2>/dev/null || fail "--if-absent overwrote a key"
+
 # The same rules, told of things sooner: a test should not take as long as an outage.
 sed -E 's/for: [0-9]+[smh]/for: 1s/; s/(meridian_lag_seconds\)) > 30/\1 > 3/' "$deploy/prometheus/alerts.yml" >"$work/alerts.yml"
 {

@@ -195,3 +195,35 @@ groups:
         annotations:
           summary: "The TLS certificate of node {{ $labels.node }} expires in less than 14 days"
           todo: "Run `kv certs node {{ $labels.node }}` and replace the node's certificate and key with the new files. The node reloads them without a restart."
+
+      - alert: MeridianLatencyHigh
+        expr: histogram_quantile(0.99, sum by (keyspace, le) (rate(meridian_keyspace_latency_seconds_bucket{kind=~"get|put|delete|add|fields|transact"}[5m]))) > 1
+        for: 10m
+        labels: { severity: ticket }
+        annotations:
+          summary: "1% of the requests to keyspace {{ $labels.keyspace }} take more than a second"
+          todo: "Run `kv status`, then `kv slowlog -k {{ $labels.keyspace }}`."
+
+      - alert: MeridianErrorRateHigh
+        expr: sum by (keyspace) (rate(meridian_keyspace_errors_total{class="unavailable"}[5m])) / sum by (keyspace) (rate(meridian_keyspace_latency_seconds_count[5m])) > 0.05
+        for: 10m
+        labels: { severity: page }
+        annotations:
+          summary: "{{ $value | humanizePercentage }} of the requests to keyspace {{ $labels.keyspace }} fail"
+          todo: "Run `kv status`, then `kv top`."
+
+      - alert: MeridianQuotaNearlyReached
+        expr: max by (keyspace) (meridian_keyspace_quota_ratio) > 0.9
+        for: 1m
+        labels: { severity: ticket }
+        annotations:
+          summary: "Keyspace {{ $labels.keyspace }} uses {{ $value | humanizePercentage }} of its size quota"
+          todo: "Delete keys, or run `kv keyspace alter {{ $labels.keyspace }} --max-size SIZE`."
+
+      - alert: MeridianUserRateLimited
+        expr: sum by (user) (rate(meridian_rate_limited_total[1m])) > 0
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: "User {{ $labels.user }} keeps exceeding the rate limit"
+          todo: "Find the client with `kv top`, or run `kv user limit {{ $labels.user }} RATE`."

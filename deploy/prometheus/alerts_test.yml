@@ -212,3 +212,64 @@ tests:
             exp_annotations:
               summary: "A witness log is 75% full"
               todo: "Bring the missing site back, or raise `bounds.witness_log_bytes`. When the log is full, the shard rejects writes or degrades."
+
+  - name: only the slow, failing, full or limited tenant is named
+    interval: 15s
+    input_series:
+      - series: 'meridian_keyspace_latency_seconds_bucket{keyspace="logs", kind="put", le="0.8192"}'
+        values: "0+50x60"
+      - series: 'meridian_keyspace_latency_seconds_bucket{keyspace="logs", kind="put", le="1.6384"}'
+        values: "0+100x60"
+      - series: 'meridian_keyspace_latency_seconds_bucket{keyspace="logs", kind="put", le="+Inf"}'
+        values: "0+100x60"
+      - series: 'meridian_keyspace_latency_seconds_count{keyspace="logs", kind="put"}'
+        values: "0+100x60"
+      - series: 'meridian_keyspace_errors_total{keyspace="logs", class="unavailable"}'
+        values: "0+10x60"
+      - series: 'meridian_keyspace_quota_ratio{keyspace="logs"}'
+        values: "0.95+0x60"
+      - series: 'meridian_keyspace_latency_seconds_bucket{keyspace="orders", kind="put", le="0.8192"}'
+        values: "0+100x60"
+      - series: 'meridian_keyspace_latency_seconds_bucket{keyspace="orders", kind="put", le="1.6384"}'
+        values: "0+100x60"
+      - series: 'meridian_keyspace_latency_seconds_bucket{keyspace="orders", kind="put", le="+Inf"}'
+        values: "0+100x60"
+      - series: 'meridian_keyspace_latency_seconds_count{keyspace="orders", kind="put"}'
+        values: "0+100x60"
+      - series: 'meridian_keyspace_errors_total{keyspace="orders", class="rejected"}'
+        values: "0+10x60"
+      - series: 'meridian_keyspace_quota_ratio{keyspace="orders"}'
+        values: "0.5+0x60"
+      - series: 'meridian_rate_limited_total{user="batch"}'
+        values: "0+10x60"
+      - series: 'meridian_rate_limited_total{user="shop"}'
+        values: "7+0x60"
+    alert_rule_test:
+      - eval_time: 14m
+        alertname: MeridianLatencyHigh
+        exp_alerts:
+          - exp_labels: { severity: ticket, keyspace: logs }
+            exp_annotations:
+              summary: "1% of the requests to keyspace logs take more than a second"
+              todo: "Run `kv status`, then `kv slowlog -k logs`."
+      - eval_time: 14m
+        alertname: MeridianErrorRateHigh
+        exp_alerts:
+          - exp_labels: { severity: page, keyspace: logs }
+            exp_annotations:
+              summary: "10% of the requests to keyspace logs fail"
+              todo: "Run `kv status`, then `kv top`."
+      - eval_time: 14m
+        alertname: MeridianQuotaNearlyReached
+        exp_alerts:
+          - exp_labels: { severity: ticket, keyspace: logs }
+            exp_annotations:
+              summary: "Keyspace logs uses 95% of its size quota"
+              todo: "Delete keys, or run `kv keyspace alter logs --max-size SIZE`."
+      - eval_time: 14m
+        alertname: MeridianUserRateLimited
+        exp_alerts:
+          - exp_labels: { severity: ticket, user: batch }
+            exp_annotations:
+              summary: "User batch keeps exceeding the rate limit"
+              todo: "Find the client with `kv top`, or run `kv user limit batch RATE`."
