@@ -43,7 +43,7 @@ BUILD_SHIPPED = $(CARGO_BUILD) $(if $(filter dev,$(PROFILE)),--workspace,-p meri
 .PHONY: setup build binaries all-binaries bench-binaries python image package release
 .PHONY: test build-tests fmt fmt-check clippy lint audit
 .PHONY: swarm swarm-long experiments
-.PHONY: conformance python-check analytics-check grpc-check redis-check console-check
+.PHONY: conformance incidents python-check analytics-check grpc-check redis-check console-check
 .PHONY: members-check repair-check sites-check space-check drills containers-check chart-check kubernetes-check
 
 ##@ Try Meridian
@@ -157,6 +157,10 @@ experiments: binaries ## Run the built-in experiments: all on the simulator (SEE
 conformance: binaries ## Run every feature on every mode, topology and fault condition (OPTIONS="--topology 3x3 --condition killed")
 	@CARGO_TARGET_DIR="$(TARGET)" python/wheel.sh "$(TARGET)/python-check" dev
 	@chaos/e2e/conformance.sh "$(BIN_DIR)" "$(TARGET)/python-check" $(OPTIONS)
+
+incidents: binaries ## Stage five incidents, and find each cause with the runbook for a slow or full cluster
+	@CARGO_TARGET_DIR="$(TARGET)" python/wheel.sh "$(TARGET)/python-check" dev
+	@PROGRAM=incidents chaos/e2e/conformance.sh "$(BIN_DIR)" "$(TARGET)/python-check" $(OPTIONS)
 
 # The dev profile reuses most of the test build.
 python-check: binaries ## Test the Python package, its guide and its type hints against a temporary cluster
