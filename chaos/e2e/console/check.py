@@ -19,6 +19,7 @@ from incident import await_copied_samples, check_failed_write, check_partition_p
 from page import Page
 from selenium.webdriver import Keys
 from selenium.webdriver.common.by import By
+from usage import check_usage
 from values import check_browsing, check_fields, check_map, check_settling, check_undo
 
 HOSTILE = ["<script>document.title='taken'</script>", "\u202eright to left", "it's; $(reboot)", "<img src=x onerror=alert(1)>"]
@@ -139,6 +140,7 @@ def main() -> None:
     check_map(page)
     check_hour(page)
     check_failed_write(page)
+    check_usage(page)
 
     page.tab("Keyspaces", "default")
     page.until("what an alter would change", lambda: page.driver.find_element(By.TAG_NAME, "summary").click() or "After the change: Writes wait for the nearest majority" in page.text())
