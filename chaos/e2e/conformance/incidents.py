@@ -96,9 +96,9 @@ def latencies_ms(client, seconds):
         yield (time.monotonic() - start) * 1000
 
 
-def measure_isolation(cluster, hosts):
+def measure_isolation(cluster, hosts, rate):
     client, samples = tenants.connect(hosts, "shop"), defaultdict(list)
-    cases = [("none", None), *itertools.product(("100", "none"), (tenants.grpc_flood, tenants.redis_flood))]
+    cases = [("none", None), *itertools.product((str(rate), "none"), (tenants.grpc_flood, tenants.redis_flood))]
 
     for limit, flood in 3 * cases:
         cluster.kv("user", "limit", "batch", limit)
@@ -130,6 +130,7 @@ def create_tenants(cluster, orders_mode):
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--isolation", action="store_true")
+    parser.add_argument("--rate", type=int, default=100, help="the rate limit of the flooding tenant")
     parser.add_argument("--mode", choices=("sync", "async"), default="sync", help="the mode of the well-behaved tenant's keyspace")
     options = parser.parse_args()
 
@@ -143,7 +144,7 @@ def main():
             create_tenants(cluster, options.mode)
             hosts = [node.host for node in cluster.live_nodes("east")]
             if options.isolation:
-                measure_isolation(cluster, hosts)
+                measure_isolation(cluster, hosts, options.rate)
             else:
                 with running(tenants.orders, hosts):
                     stage_incidents(cluster, faults, hosts)
