@@ -46,6 +46,10 @@ pub(crate) const SESSION_SIZE_BYTES_MAX: usize = 64 << 10;
 /// oversized operation is rejected individually instead of failing the stream.
 pub(crate) const REQUEST_BYTES_MAX: usize = 16 << 20;
 
+/// A gRPC request counts against the budget for client buffers once more than this has arrived. Smaller ones are never
+/// rejected for that budget, and hold about as much memory as their connection.
+pub(crate) const UNCOUNTED_REQUEST_BYTES_MAX: usize = 64 << 10;
+
 /// Size at which a message that batches responses, entries or changes is considered full. A single
 /// item always fits. gRPC libraries accept 4 MiB by default.
 pub(crate) const PAGE_BYTES_MAX: usize = 3 << 20;

@@ -1,10 +1,10 @@
 //! One budget for the data that the node buffers for its clients: watch events, responses that are not sent
-//! yet, and the input and replies of Redis connections.
+//! yet, partly received requests, and the input and replies of Redis connections.
 //!
 //! | Use of the budget | Effect |
 //! |---|---|
 //! | half | Watches and scans wait before they read. Clients that have stalled are disconnected, the largest first. |
-//! | all | Reads of large values fail with `OVERLOADED`, and large Redis commands are not read further. |
+//! | all | Large gRPC requests and reads of large values fail with `OVERLOADED`, and large Redis commands are not read further. |
 //!
 //! Data that already exists is always counted, so the budget can be exceeded by the reads in progress.
 
@@ -171,6 +171,10 @@ impl ClientBuffers {
 }
 
 impl BufferAccount {
+    pub(crate) fn buffers(&self) -> &ClientBuffers {
+        &self.buffers
+    }
+
     pub(crate) fn charge(self: &Arc<Self>, bytes: usize) -> BufferCharge {
         let mut charge = BufferCharge {
             account: Arc::clone(self),

@@ -1,5 +1,5 @@
 //! The middleware of the `Kv` and `Readers` services that accounts for each call: it applies the user's rate
-//! limit, names the client for the usage reports, and counts the response's memory.
+//! limit, names the client for the usage reports, and counts the memory of the request and the response.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -13,6 +13,7 @@ use tonic::metadata::MetadataMap;
 use tonic::server::NamedService;
 use tower::Service;
 
+use super::request_body::RequestMessages;
 use super::{deadline, response_body};
 use crate::access::Principal;
 use crate::connections::RemoteInfo;
@@ -76,6 +77,7 @@ where
         };
 
         let method = request.uri().path().rsplit('/').next().unwrap_or_default();
+        let is_operate = method == "Operate";
         if let Some(limit) = self.shared.usage.rate_limits.of(principal)
             && !UNLIMITED_METHODS.contains(&method)
             && limit.take(1) == 0
@@ -100,6 +102,13 @@ where
             .client_buffers
             .open_account(remote.eviction.clone());
         request.extensions_mut().insert(Arc::clone(&account));
+
+        let messages = RequestMessages::new(std::mem::take(request.body_mut()), &account);
+        if is_operate {
+            messages.attach_to(request.extensions_mut());
+        } else {
+            *request.body_mut() = messages.into_body();
+        }
 
         let response = RequestSource::scope(Some(source), self.service.call(request));
         Box::pin(async move { Ok(response_body::charge_to(account, response.await?)) })

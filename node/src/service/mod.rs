@@ -10,7 +10,7 @@
 //! * `admin_api`: the `Admin`, `Nodes`, `Users`, `Usage` and `Backups` services.
 //! * `measurements`: the `Lag` and `Digest` RPCs of the `Admin` service.
 //! * `deadline` and `size_limit`: the time and size limits that the services share.
-//! * `metered` and `response_body`: the accounting of each call's rate, client and memory.
+//! * `metered`, `request_body` and `response_body`: the accounting of each call's rate, client and memory.
 
 pub(crate) mod admin_api;
 mod client_api;
@@ -19,6 +19,7 @@ pub(crate) mod diagnostics;
 mod measurements;
 mod metered;
 mod readers;
+mod request_body;
 mod response_body;
 mod size_limit;
 mod watch;

@@ -17,7 +17,7 @@ use crate::memory::{BufferAccount, BufferCharge};
 type MessageStream<T> = BoxStream<'static, Result<T, Status>>;
 
 /// Size of the gRPC prefix of a message: a compression flag and the length.
-const PREFIX_BYTES: usize = 5;
+pub(super) const PREFIX_BYTES: usize = 5;
 
 /// The body that replaces the one that tonic builds. It travels in the response's extensions.
 #[derive(Clone)]

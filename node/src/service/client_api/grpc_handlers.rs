@@ -21,6 +21,7 @@ use crate::convert::request_scope::RequestScope;
 use crate::cores::{CompletedRequest, ResponseQueue};
 use crate::limits::{BATCH_OPERATIONS_MAX, DEADLINE_DEFAULT};
 use crate::service::CallContext;
+use crate::service::request_body::RequestMessages;
 use crate::service::watch::WatchStream;
 use crate::service::{KvService, account_of, deadline, permissions_of, response_body, size_limit};
 
@@ -503,8 +504,9 @@ impl Kv for KvService {
     ) -> Result<Response<Self::OperateStream>, Status> {
         self.admit().map_err(|error| error.to_status())?;
         let account = account_of(&request).map_err(|error| error.to_status())?;
+        let messages = RequestMessages::take_from(request.extensions())?;
 
-        let mut response = response_body::streamed(self.serve_operate(request, account));
+        let mut response = response_body::streamed(self.serve_operate(&request, messages, account));
         response
             .metadata_mut()
             .insert(ACCEPTS_TRACEPARENT_KEY, 1.into());

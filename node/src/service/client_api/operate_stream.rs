@@ -32,6 +32,7 @@ use crate::core_client::CoreCall;
 use crate::cores::ResponseQueue;
 use crate::limits::{BATCH_OPERATIONS_MAX, STREAM_IN_FLIGHT_MAX};
 use crate::memory::{BufferAccount, BufferCharge};
+use crate::service::request_body::RequestMessages;
 use crate::service::size_limit::PageBudget;
 use crate::service::{KvService, deadline, size_limit};
 use crate::task::AbortOnDrop;
@@ -118,7 +119,8 @@ impl KvService {
     /// stream of responses.
     pub(super) fn serve_operate(
         &self,
-        request: Request<Streaming<kv::OperateRequest>>,
+        request: &Request<Streaming<kv::OperateRequest>>,
+        mut incoming: RequestMessages,
         account: Arc<BufferAccount>,
     ) -> OperateStream {
         let limit =
@@ -126,7 +128,6 @@ impl KvService {
         let remote = request.extensions().get::<RemoteInfo>();
         let conn_closing = remote.map(|remote| remote.closing.clone());
         let principal = request.extensions().get::<Principal>().cloned();
-        let mut incoming = request.into_inner();
         let state = Arc::new(OperateState {
             size_limit: limit,
             conn_closing: conn_closing.clone(),
@@ -145,7 +146,7 @@ impl KvService {
         let reader = tokio::spawn(async move {
             loop {
                 reader_state.wait_for_capacity().await;
-                match incoming.message().await {
+                match incoming.next().await {
                     Ok(Some(mut message)) => {
                         let source = take_source(&mut message, source.as_ref());
                         RequestSource::sync_scope(source, || {
