@@ -5,6 +5,7 @@ use meridian_proto::admin::v1::DiagnoseRequest;
 use meridian_proto::kv::v1 as kv;
 
 use crate::cluster::{Cluster, TIMEOUT, eventually};
+use crate::redis::RedisTestClient;
 
 /// With this limit, four values of a mebibyte fill the budget for pending writes or unsent responses.
 const SMALL_LIMIT: &str = "memory_limit_bytes = 134217728";
@@ -110,4 +111,53 @@ async fn stalled_watchers_stay_within_the_budget_and_do_not_block_one_that_reads
     }
     let growth = cluster.peak_memory_mib(0) - before;
     assert!(growth < 150, "the node grew by {growth} MiB");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn idle_clients_keep_no_memory_for_their_last_large_request() {
+    let cluster = Cluster::prepare(&[1], &[]);
+    cluster.set_config(SMALL_LIMIT);
+    let cluster = cluster.start_all();
+    cluster.put_until_acknowledged(0, "k", "v").await;
+    let before = cluster.peak_memory_mib(0);
+
+    let mut idle = Vec::new();
+    for _ in 0..60 {
+        let client = Client::builder().endpoints([format!("{}:7400", cluster.nodes[0].ip)]);
+        let client = client.timeout(TIMEOUT).connect().await.unwrap();
+        // The value is rejected, so only the request's buffer could remain.
+        let put = client
+            .put("k", "v".repeat(4 << 20), &WriteOptions::default())
+            .await;
+        assert_eq!(put.unwrap_err().reason(), "VALUE_TOO_LARGE");
+        idle.push(client);
+    }
+
+    let growth = cluster.peak_memory_mib(0) - before;
+    assert!(growth < 100, "the node grew by {growth} MiB");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn watched_redis_keys_count_as_client_buffers_until_they_are_released() {
+    let cluster = Cluster::prepare(&[1], &[]).start_all();
+    cluster.put_until_acknowledged(0, "k", "v").await;
+    let [mut watcher, mut observer] = [0; 2].map(|node| RedisTestClient::connect(&cluster, node));
+    let mut buffered_bytes = || {
+        let info = observer.request("info memory");
+        let digits = info
+            .split_once("mem_clients_normal:")
+            .unwrap()
+            .1
+            .chars()
+            .take_while(char::is_ascii_digit);
+        digits.collect::<String>().parse::<usize>().unwrap()
+    };
+
+    for key in 0..400 {
+        assert_eq!(watcher.request(&format!("watch {key:0500}")), "+OK");
+    }
+    assert!(buffered_bytes() > 200_000);
+
+    assert_eq!(watcher.request("unwatch"), "+OK");
+    assert!(buffered_bytes() < 10_000);
 }

@@ -279,7 +279,7 @@ impl CommandLoop<'_> {
             .queued
             .as_ref()
             .map_or(0, |queued| queued.size_bytes);
-        let held = self.parser.pending_bytes() + queued;
+        let held = self.parser.pending_bytes() + queued + self.session.watched.size_bytes();
         // A client that is taking its replies has not stalled, however long its input waits.
         let account = if drain_to.is_some() {
             &self.session.reply_account

@@ -6,7 +6,6 @@
 //!
 //! Invariant: only the wait is ever cancelled. A pop that has been sent always gets its reply.
 
-use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
@@ -24,6 +23,7 @@ use crate::limits::{
 use crate::redis::commands::failure_reply;
 use crate::redis::protocol::errors;
 use crate::redis::protocol::reply::Reply;
+use crate::redis::transactions::watched_keys::WatchedKeys;
 use crate::service::ChangeSeen;
 
 /// Counts a client as blocked until it is dropped.
@@ -89,7 +89,7 @@ impl RedisSession {
             // Another node may already have encoded the reply.
             let none = Reply::Encoded(Reply::NullArray.to_bytes(self.protocol));
             let replies = self
-                .transact(vec![blocked.step.clone()], &BTreeMap::new())
+                .transact(vec![blocked.step.clone()], &WatchedKeys::default())
                 .await?;
             replies
                 .and_then(|mut replies| replies.pop())

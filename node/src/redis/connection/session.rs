@@ -33,8 +33,8 @@ use crate::redis::protocol::errors;
 use crate::redis::protocol::reply::{Reply, RespVersion};
 use crate::redis::protocol::resp_parser::ParsedCommand;
 use crate::redis::pubsub::SessionSubscriptions;
-use crate::redis::transactions::read_set::WatchedKeys;
 use crate::redis::transactions::steps::{QueuedTransaction, TxnStep};
+use crate::redis::transactions::watched_keys::WatchedKeys;
 use crate::service::ShardOp;
 use crate::usage::RequestSource;
 
@@ -104,7 +104,7 @@ impl RedisSession {
             name: Bytes::new(),
             database: 0,
             queued: None,
-            watched: WatchedKeys::new(),
+            watched: WatchedKeys::default(),
             last_write: None,
             replies,
             subscriptions: None,
@@ -426,7 +426,7 @@ impl RedisSession {
         if let TxnStep::Precomputed(precomputed) = step {
             return Ok(precomputed);
         }
-        let result = self.transact(vec![step], &WatchedKeys::new()).await?;
+        let result = self.transact(vec![step], &WatchedKeys::default()).await?;
         let reply = result.and_then(|mut replies| replies.pop());
         Ok(reply.unwrap_or(Reply::NullArray))
     }
@@ -441,7 +441,7 @@ impl RedisSession {
         let mut replies = Vec::with_capacity(chunks.len());
         for args in chunks {
             let step = TxnStep::Data { args, keys, run };
-            let result = self.transact(vec![step], &WatchedKeys::new()).await;
+            let result = self.transact(vec![step], &WatchedKeys::default()).await;
             let result =
                 result.map_err(|error| key_chunks::chunk_error(name, replies.len(), error))?;
             replies.extend(result.into_iter().flatten());

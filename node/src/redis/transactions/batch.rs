@@ -13,8 +13,8 @@ use tokio::time::timeout;
 use super::hot_keys::MarkKind;
 use super::key_queue::{Entered, KeyQueue, QueueKey, Wakeup};
 use super::outcome::{Persistence, TxnProgress, contended_error};
-use super::read_set::WatchedKeys;
 use super::steps::TxnStep;
+use super::watched_keys::WatchedKeys;
 use crate::access::Permissions;
 use crate::limits::REDIS_BATCH_FOLLOWERS_MAX;
 use crate::redis::RedisFrontend;
@@ -74,7 +74,7 @@ impl KeyspaceClient<'_> {
         if has_waited && self.has_tentative_reads() {
             // A commit on several shards holds its locks for another round trip after it has replied. Reading
             // waits for that, and meanwhile the clients of that commit can join this batch.
-            let (steps, unwatched) = (Arc::clone(steps), WatchedKeys::new());
+            let (steps, unwatched) = (Arc::clone(steps), WatchedKeys::default());
             let reads = self.transact(steps, &unwatched, Persistence::WithoutCommit, frontend);
             // An error that persists is returned by the batch.
             drop(reads.await);
@@ -129,7 +129,7 @@ impl KeyspaceClient<'_> {
             };
             let persistence = batch.iter().map(|member| member.persistence).max();
             let persistence = persistence.unwrap_or(Persistence::UntilDeadline);
-            let (backend, unwatched) = (self.with_new_deadline(), WatchedKeys::new());
+            let (backend, unwatched) = (self.with_new_deadline(), WatchedKeys::default());
 
             match backend
                 .transact(steps, &unwatched, persistence, frontend)

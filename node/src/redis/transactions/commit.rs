@@ -9,8 +9,9 @@ use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_proto::kv::v1 as kv;
 
 use super::injected_bugs::INJECTED_BUGS;
-use super::read_set::{ReadSet, WatchedKeys};
+use super::read_set::ReadSet;
 use super::steps::TxnStep;
+use super::watched_keys::WatchedKeys;
 use crate::convert::ApiError;
 use crate::redis::backend::KeyspaceClient;
 use crate::redis::overlay::{StoredValue, TxnOverlay};
@@ -42,7 +43,10 @@ impl KeyspaceClient<'_> {
         watched: &WatchedKeys,
         steps: &[TxnStep],
     ) -> Result<CommitOutcome, Reply> {
-        let compared = overlay.dependencies().iter().chain(watched.keys());
+        let compared = overlay
+            .dependencies()
+            .iter()
+            .chain(watched.versions().keys());
         let compared: BTreeSet<&Bytes> = compared
             .chain(overlay.members.heavily_used_keys())
             .collect();

@@ -25,8 +25,9 @@ use super::commit::CommitOutcome;
 use super::hot_keys::MarkKind;
 use super::injected_bugs::INJECTED_BUGS;
 use super::outcome::{Persistence, TxnOutcome, TxnProgress};
-use super::read_set::{ReadMode, ReadSet, WatchedKeys};
+use super::read_set::{ReadMode, ReadSet};
 use super::steps::{self, TxnStep, UncommittedResult};
+use super::watched_keys::WatchedKeys;
 use crate::limits::{REDIS_READ_BATCH_BYTES_MAX, REDIS_SCRIPT_SCAN_KEYS_MIN};
 use crate::redis::RedisFrontend;
 use crate::redis::backend::KeyspaceClient;
@@ -223,7 +224,7 @@ impl OptimisticTransaction<'_> {
                 }
                 Box::pin(self.read_keys(read_set, &to_read)).await?;
                 let is_unchanged = |(key, version)| read_set.version(key).as_ref() == Some(version);
-                if !self.watched.iter().all(is_unchanged) {
+                if !self.watched.versions().iter().all(is_unchanged) {
                     return Ok(Attempt::Ended(TxnProgress::Done(TxnOutcome::default())));
                 }
             }
@@ -356,9 +357,11 @@ impl OptimisticTransaction<'_> {
         if read_set.first_batch(&script_keys).len() == script_keys.len() {
             to_read.add_values(&script_keys);
         }
-        to_read
-            .all
-            .extend(script_keys.into_iter().chain(self.watched.keys().cloned()));
+        to_read.all.extend(
+            script_keys
+                .into_iter()
+                .chain(self.watched.versions().keys().cloned()),
+        );
         to_read
     }
 

@@ -3,7 +3,7 @@
 //!
 //! | module | responsibility |
 //! |---|---|
-//! | `multi` | `MULTI`, `EXEC`, `DISCARD`, `WATCH` and `UNWATCH` |
+//! | `multi`, `watched_keys` | `MULTI`, `EXEC`, `DISCARD`, `WATCH` and `UNWATCH` |
 //! | `schedule` | decides where and with which others a transaction runs |
 //! | `member_write` | commands on one collection, which the store evaluates without a transaction |
 //! | `key_queue`, `batch` | transactions that share keys wait for each other, and commit together |
@@ -26,3 +26,4 @@ mod outcome;
 pub(super) mod read_set;
 mod schedule;
 pub(super) mod steps;
+pub(super) mod watched_keys;

@@ -3,8 +3,9 @@
 
 use bytes::Bytes;
 
-use super::read_set::{ReadSet, WatchedKeys};
+use super::read_set::ReadSet;
 use super::steps::{QueuedTransaction, TxnStep};
+use super::watched_keys::WatchedKeys;
 use crate::redis::commands::MultiCommand;
 use crate::redis::connection::session::RedisSession;
 use crate::redis::protocol::reply::Reply;
@@ -60,7 +61,7 @@ impl RedisSession {
                     .iter()
                     .filter_map(|key| Some((key, read_set.version(key)?)))
                 {
-                    self.watched.entry(key.clone()).or_insert(version);
+                    self.watched.add(key, version);
                 }
             }
         }

@@ -33,9 +33,6 @@ pub(in crate::redis) struct KeyVersion {
     exists: bool,
 }
 
-/// The keys that a client watches, each with its version at the time of `WATCH`.
-pub(in crate::redis) type WatchedKeys = BTreeMap<Bytes, KeyVersion>;
-
 /// The consistency of an attempt's reads.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum ReadMode {

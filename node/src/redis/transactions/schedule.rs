@@ -15,8 +15,8 @@ use std::sync::Arc;
 use super::execute::pause_after;
 use super::hot_keys::MarkKind;
 use super::outcome::{Persistence, TxnOutcome, TxnProgress, contended_error};
-use super::read_set::WatchedKeys;
 use super::steps::TxnStep;
+use super::watched_keys::WatchedKeys;
 use crate::limits::REDIS_FORWARD_HOPS_MAX;
 use crate::redis::RedisFrontend;
 use crate::redis::backend::KeyspaceClient;
@@ -107,7 +107,7 @@ impl KeyspaceClient<'_> {
             return Ok(TxnProgress::Stopped);
         }
 
-        let (steps, unwatched) = (Arc::clone(steps), WatchedKeys::new());
+        let (steps, unwatched) = (Arc::clone(steps), WatchedKeys::default());
         self.transact(steps, &unwatched, Persistence::WithoutReads, frontend)
             .await
     }
