@@ -119,7 +119,7 @@ impl CoreThread {
             .map(|(id, _)| *id)
             .collect();
         for id in expired {
-            if let Some(ticket) = self.pending.remove(&id) {
+            if let Some(ticket) = self.take_ticket(id) {
                 let error = match ticket.op_id {
                     Some(op_id) => Error::OutcomeUnknown { op_id },
                     None => Error::DeadlineExceeded {

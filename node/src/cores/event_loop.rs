@@ -76,7 +76,8 @@ pub(super) struct CoreThread {
     pub(super) runtime: tokio::runtime::Handle,
     pub(super) catalog: Arc<Catalog>,
     pub(super) out: Outputs,
-    pub(super) pending: BTreeMap<u64, ResponseTicket>,
+    /// Boxed, because every removal from the tree shifts its neighbours.
+    pub(super) pending: BTreeMap<u64, Box<ResponseTicket>>,
     /// Work that arrived during a disk-full stall and must be processed afterwards.
     pub(super) deferred: Vec<InboxItem>,
     /// Rate-limits log lines about damaged data, which every read of a damaged key would otherwise
@@ -390,7 +391,7 @@ impl CoreThread {
             error,
         }: FailedRead,
     ) {
-        self.pending.insert(read.id.0, ticket);
+        self.pending.insert(read.id.0, Box::new(ticket));
         let read = Box::new(read);
         let now = self.shared.clock.now();
         self.core
@@ -416,7 +417,7 @@ impl CoreThread {
             let id = self.next_id;
             self.next_id += 1;
             let deadline_ns = ticket.deadline_ns;
-            self.pending.insert(id, ticket);
+            self.pending.insert(id, Box::new(ticket));
             let id = RequestId(id);
             self.core.step(
                 now,
@@ -487,6 +488,10 @@ impl CoreThread {
         }
     }
 
+    pub(super) fn take_ticket(&mut self, id: u64) -> Option<ResponseTicket> {
+        self.pending.remove(&id).map(|ticket| *ticket)
+    }
+
     /// Attributes an fsync to the requests for which it is the first. Later ones overlap with the wait for a
     /// quorum, and on a busy core would hide that a distant zone takes the time.
     fn record_fsync(&mut self, started: Instant) {
@@ -516,7 +521,10 @@ impl CoreThread {
         // logged.
         self.damage_log = LogLimiter::default();
         self.deliver_all();
-        for ticket in std::mem::take(&mut self.pending).into_values() {
+        for ticket in std::mem::take(&mut self.pending)
+            .into_values()
+            .map(|ticket| *ticket)
+        {
             self.fail_request(ticket, Error::Poisoned);
         }
         self.shared.record_store_failure(reason);

@@ -111,7 +111,7 @@ impl CoreThread {
         let responders: BTreeMap<_, _> = read_responders.into_iter().collect();
         let now = Instant::now();
         for (id, result) in replies {
-            if let Some(mut ticket) = self.pending.remove(&id.0) {
+            if let Some(mut ticket) = self.take_ticket(id.0) {
                 ticket.timer.enter(Phase::Queueing, now);
                 let served_by = responders.get(&id).copied();
                 let served_by = served_by.or_else(|| self.remote_responder(&ticket, &result));
@@ -142,7 +142,7 @@ impl CoreThread {
         released: ReleasedRead,
         released_at: Instant,
     ) {
-        let Some(mut ticket) = self.pending.remove(&released.id.0) else {
+        let Some(mut ticket) = self.take_ticket(released.id.0) else {
             return;
         };
         ticket.timer.enter(Phase::Reading, released_at);

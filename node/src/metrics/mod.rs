@@ -17,6 +17,7 @@ mod scrub;
 mod tests;
 
 use std::fmt;
+use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
 use az::SaturatingAs;
@@ -101,6 +102,8 @@ pub(crate) struct Metrics {
     core_staleness: Gauge<f64, std::sync::atomic::AtomicU64>,
     requests: Family<OutcomeLabels, Counter>,
     latency: Family<RequestKindLabel, Histogram, fn() -> Histogram>,
+    /// The series of `requests` and `latency` for each kind, so that a successful request hashes no labels.
+    successes: [OnceLock<(Counter, Histogram)>; RequestKind::Admin as usize + 1],
     commit: Histogram,
     apply: Histogram,
     fsync: Histogram,
@@ -163,6 +166,7 @@ impl Metrics {
             core_staleness: Gauge::default(),
             requests: Family::default(),
             latency: Family::new_with_constructor(latency_histogram),
+            successes: Default::default(),
             commit: latency_histogram(),
             apply: latency_histogram(),
             fsync: latency_histogram(),
@@ -471,16 +475,26 @@ impl Metrics {
         outcome: &'static str,
         elapsed: Duration,
     ) {
-        let name = kind_name(kind);
-        self.requests
-            .get_or_create(&OutcomeLabels {
-                kind: name,
-                outcome,
-            })
-            .inc();
-        self.latency
-            .get_or_create(&RequestKindLabel { kind: name })
-            .observe(elapsed.as_secs_f64());
+        let look_up = || {
+            let kind = kind_name(kind);
+            let count = self
+                .requests
+                .get_or_create(&OutcomeLabels { kind, outcome })
+                .clone();
+            (
+                count,
+                self.latency
+                    .get_or_create(&RequestKindLabel { kind })
+                    .clone(),
+            )
+        };
+        let (count, latency) = match self.successes.get(kind as usize) {
+            Some(series) if outcome == "ok" => series.get_or_init(look_up),
+            _ => &look_up(),
+        };
+        count.inc();
+        latency.observe(elapsed.as_secs_f64());
+
         if outcome == "ok"
             && matches!(
                 kind,
