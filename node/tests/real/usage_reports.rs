@@ -104,6 +104,44 @@ async fn slow_log_has_the_trace_id_and_the_phases_of_each_request() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn write_that_meets_a_prepared_transaction_reports_its_lock_wait() {
+    let cluster = start(&[3]).await;
+    let client = connect(&cluster, "default", TIMEOUT).await;
+
+    let found = eventually(async || {
+        let mut redis = RedisTestClient::connect(&cluster, 0);
+        let transaction = std::thread::spawn(move || redis.request("mset a 1 b 1 c 1 d 1 e 1 f 1"));
+        while !transaction.is_finished() {
+            let options = WriteOptions::default();
+            futures::future::try_join_all(
+                ["a", "b", "c"].map(|key| client.put(key, "2", &options)),
+            )
+            .await
+            .unwrap();
+        }
+
+        let query = pb::SlowLogRequest {
+            limit: 100,
+            ..Default::default()
+        };
+        let log = usage(&cluster, 0)
+            .await
+            .slow_log(query)
+            .await
+            .unwrap()
+            .into_inner();
+        let puts = log
+            .requests
+            .into_iter()
+            .filter(|entry| entry.operation == "put");
+        puts.flat_map(|entry| entry.phases)
+            .find(|phase| phase.name == "lock_wait" && phase.us > 0)
+            .ok_or("no put has waited")
+    });
+    found.await.unwrap();
+}
+
 #[tokio::test]
 async fn malformed_traceparent_is_ignored_and_an_invalid_query_is_rejected() {
     let cluster = start(&[1]).await;
