@@ -12,6 +12,7 @@ import statistics
 import tempfile
 import time
 from collections import defaultdict
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import nullcontext
 from pathlib import Path
 
@@ -22,6 +23,7 @@ from tenants import running
 
 RUNBOOK = Path(__file__).parents[3] / "docs/operations/slow-or-full.md"
 ZONES = ("east", "west", "south")
+ORDERS_PER_S = 100
 
 
 def runbook_command(status, symptom):
@@ -90,10 +92,18 @@ def stage_incidents(cluster, faults, hosts):
 
 
 def latencies_ms(client, seconds):
-    end = time.monotonic() + seconds
-    while (start := time.monotonic()) < end:
-        client.put(f"order/{int(start * 1000) % 500}", "paid")
-        yield (time.monotonic() - start) * 1000
+    """Returns the latencies of puts at a fixed rate, so that a stall counts for every put that it delays."""
+    def put(number):
+        start = time.monotonic()
+        client.put(f"order/{number % 500}", "paid")
+        return (time.monotonic() - start) * 1000
+
+    puts = []
+    with ThreadPoolExecutor(ORDERS_PER_S) as pool:
+        for number in range(seconds * ORDERS_PER_S):
+            puts.append(pool.submit(put, number))
+            time.sleep(1 / ORDERS_PER_S)
+    return [one.result() for one in puts]
 
 
 def measure_isolation(cluster, hosts, rate):
@@ -105,7 +115,7 @@ def measure_isolation(cluster, hosts, rate):
         cluster.kv("lag", "--wait", "60s")
         with running(flood, hosts) if flood else nullcontext():
             # The flood's process needs this time to start.
-            list(latencies_ms(client, 2))
+            latencies_ms(client, 2)
             samples[flood.__name__ if flood else "no flood", limit] += latencies_ms(client, 5)
 
     for (flood, limit), times in samples.items():
