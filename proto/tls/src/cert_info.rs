@@ -9,6 +9,7 @@ use x509_parser::extensions::GeneralName;
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 
 use crate::cert_files::{self, TlsError};
+use crate::chain_validity::ChainValidity;
 use crate::identity::{self, Identity};
 use crate::pem::parse_certificates;
 
@@ -21,7 +22,7 @@ pub struct CertInfo {
     pub cluster: String,
     /// The DNS names and IP addresses against which third-party clients verify the certificate.
     pub hosts: Vec<String>,
-    /// The expiry time of the certificate.
+    /// The earliest expiry of the certificate and its intermediate CAs.
     pub expiry: SystemTime,
 }
 
@@ -39,7 +40,9 @@ impl CertInfo {
         let mut infos: Vec<Self> = infos.collect::<Option<_>>().ok_or_else(|| {
             TlsError::damaged(path, "is not a Meridian node, user or CA certificate")
         })?;
-        if infos.first().is_some_and(|first| first.identity.is_some()) {
+        if let Some(leaf) = infos.first_mut().filter(|first| first.identity.is_some()) {
+            leaf.expiry = ChainValidity::of(&certificates, &[])
+                .map_or(leaf.expiry, |validity| validity.expiry);
             infos.truncate(1);
         }
         Ok(infos)

@@ -9,6 +9,7 @@ use rustls::{Error, RootCertStore};
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 
 use crate::cert_files::{CertFileContents, CertFiles, TlsError};
+use crate::chain_validity::ChainValidity;
 use crate::identity::{self, Identity};
 use crate::pem::{parse_certificates, parse_keys};
 use crate::provider;
@@ -21,8 +22,11 @@ const DAMAGED_MESSAGE: &str =
 pub struct OwnCert {
     /// The identity that the certificate was issued to.
     pub identity: Identity,
-    /// The expiry time of the certificate.
+    /// The earliest expiry of the certificate and its intermediate CAs. From then on, peers reject it.
     pub expiry: SystemTime,
+    /// The same with the root CA, whose expiry only third-party clients check.
+    pub expiry_with_root: SystemTime,
+    pub(crate) start: SystemTime,
     pub(crate) key: Arc<CertifiedKey>,
 }
 
@@ -42,30 +46,48 @@ impl Credentials {
     }
 
     pub(crate) fn parse(files: &CertFiles, contents: &CertFileContents) -> Result<Self, TlsError> {
+        let roots = parse_certificates(&files.ca, &contents.ca);
         let own = match (&files.cert, &contents.own) {
-            (Some(path), Some((cert, key))) => Some(parse_own_cert(path, cert, key)?),
+            (Some(path), Some((cert, key))) => Some(parse_own_cert(
+                path,
+                cert,
+                key,
+                roots.as_deref().unwrap_or_default(),
+            )?),
             (None, _) | (_, None) => None,
         };
         Ok(Self {
-            roots: Arc::new(parse_roots(&files.ca, &contents.ca)?),
+            roots: Arc::new(root_store(&files.ca, roots?)?),
             own,
         })
     }
 }
 
-fn parse_roots(path: &Path, pem: &[u8]) -> Result<RootCertStore, TlsError> {
+fn root_store(
+    path: &Path,
+    certificates: Vec<CertificateDer<'_>>,
+) -> Result<RootCertStore, TlsError> {
     let mut roots = RootCertStore::empty();
-    for certificate in parse_certificates(path, pem)? {
+    for certificate in certificates {
         let added = roots.add(certificate);
         added.map_err(|_invalid| TlsError::damaged(path, DAMAGED_MESSAGE))?;
     }
     Ok(roots)
 }
 
-fn parse_own_cert(path: &Path, cert: &[u8], key: &[u8]) -> Result<OwnCert, TlsError> {
+fn parse_own_cert(
+    path: &Path,
+    cert: &[u8],
+    key: &[u8],
+    roots: &[CertificateDer<'_>],
+) -> Result<OwnCert, TlsError> {
     let chain = parse_certificates(path, cert)?;
-    let parsed = chain.first().and_then(identity::parse_cert);
-    let (identity, expiry) = parsed.ok_or_else(|| TlsError::damaged(path, DAMAGED_MESSAGE))?;
+    let parsed = chain
+        .first()
+        .and_then(identity::parse_cert)
+        .zip(ChainValidity::of(&chain, roots));
+    let ((identity, _), validity) =
+        parsed.ok_or_else(|| TlsError::damaged(path, DAMAGED_MESSAGE))?;
     let identity = identity.ok_or_else(|| {
         TlsError::damaged(
             path,
@@ -76,7 +98,9 @@ fn parse_own_cert(path: &Path, cert: &[u8], key: &[u8]) -> Result<OwnCert, TlsEr
     let key_path = path.with_extension("key");
     Ok(OwnCert {
         identity,
-        expiry,
+        expiry: validity.expiry,
+        expiry_with_root: validity.expiry_with_root,
+        start: validity.start,
         key: Arc::new(find_matching_key(
             &key_path,
             &chain,

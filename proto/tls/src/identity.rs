@@ -120,7 +120,8 @@ impl Identity {
         format!("{SCHEME}{cluster}/{role}/{name}")
     }
 
-    fn parse(uri: &str) -> Option<Self> {
+    /// Parses the result of [`Self::uri`].
+    pub fn parse(uri: &str) -> Option<Self> {
         let mut parts = uri.strip_prefix(SCHEME)?.split('/');
         let (cluster, role, name) = (parts.next()?, parts.next()?, parts.next()?);
         let role = Role::ALL

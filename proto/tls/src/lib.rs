@@ -22,6 +22,7 @@ pub mod authority;
 mod cert_file_error;
 mod cert_files;
 mod cert_info;
+mod chain_validity;
 mod credentials;
 mod diagnostic_stream;
 mod dial;

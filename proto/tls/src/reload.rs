@@ -1,6 +1,7 @@
 //! Reloads renewed certificates without a restart.
 
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::time::SystemTime;
 
 use crate::cert_files::{CertFileContents, CertFiles, TlsError};
 use crate::credentials::Credentials;
@@ -24,10 +25,11 @@ pub struct CertReloader {
 }
 
 /// The contents of the certificate files when they were last polled for changes, and whether those
-/// contents have been validated.
+/// contents are in use.
 struct LastPoll {
     contents: Option<CertFileContents>,
-    is_validated: bool,
+    is_loaded: bool,
+    reported_error: Option<String>,
 }
 
 impl std::fmt::Debug for LastPoll {
@@ -47,7 +49,8 @@ impl CertReloader {
             current: RwLock::new(Arc::new(credentials)),
             last_poll: Mutex::new(LastPoll {
                 contents: Some(contents),
-                is_validated: true,
+                is_loaded: true,
+                reported_error: None,
             }),
         })
     }
@@ -69,6 +72,10 @@ impl CertReloader {
             .unwrap_or_else(PoisonError::into_inner);
         if last_poll.contents.as_ref() != Some(&on_disk)
             && let Ok(credentials) = Credentials::parse(&self.files, &on_disk)
+            && credentials
+                .own
+                .as_ref()
+                .is_none_or(|own| own.start <= SystemTime::now())
         {
             *self.current.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(credentials);
             last_poll.contents = Some(on_disk);
@@ -81,8 +88,8 @@ impl CertReloader {
     /// certificate and its key are not written at the same time.
     ///
     /// # Errors
-    /// Fails if the new files are invalid. The error is returned only once, and the previous
-    /// credentials stay in use.
+    /// Fails if the new files are invalid. Each error is returned once, and the previous credentials stay in use. Later
+    /// polls check the files again, because a certificate may not be valid yet.
     pub fn poll(
         &self,
         validate: impl Fn(&Credentials) -> Result<(), TlsError>,
@@ -95,15 +102,26 @@ impl CertReloader {
         let contents = on_disk.as_ref().ok();
         if last_poll.contents.as_ref() != contents {
             last_poll.contents = contents.cloned();
-            last_poll.is_validated = false;
+            (last_poll.is_loaded, last_poll.reported_error) = (false, None);
             return Ok(ReloadOutcome::Unchanged);
         }
-        if std::mem::replace(&mut last_poll.is_validated, true) {
+        if last_poll.is_loaded {
             return Ok(ReloadOutcome::Unchanged);
         }
-        let credentials = Credentials::parse(&self.files, &on_disk?)?;
-        validate(&credentials)?;
-        let credentials = Arc::new(credentials);
+
+        let parsed = on_disk.and_then(|contents| Credentials::parse(&self.files, &contents));
+        let credentials = match parsed.and_then(|parsed| validate(&parsed).map(|()| parsed)) {
+            Ok(credentials) => Arc::new(credentials),
+            Err(error) if last_poll.reported_error == Some(error.to_string()) => {
+                return Ok(ReloadOutcome::Unchanged);
+            }
+            Err(error) => {
+                last_poll.reported_error = Some(error.to_string());
+                return Err(error);
+            }
+        };
+
+        last_poll.is_loaded = true;
         let mut current = self.current.write().unwrap_or_else(PoisonError::into_inner);
         *current = Arc::clone(&credentials);
         Ok(ReloadOutcome::Renewed(credentials))

@@ -5,5 +5,6 @@
 
 mod broken;
 mod handshakes;
+mod renewal;
 mod secrets;
 mod self_check;
