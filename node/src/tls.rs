@@ -1,5 +1,6 @@
 //! Manages this node's TLS certificate: validates it at startup, and reloads it when it is renewed.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
@@ -30,6 +31,8 @@ pub(crate) struct NodeTls {
     log_limit: LogLimiter,
     /// The current problem with the certificate files, or an empty string if there is none.
     cert_error: Mutex<String>,
+    /// The peers whose certificate this node has rejected at its last attempt to connect, with the problem.
+    rejected_peers: Mutex<BTreeMap<String, &'static str>>,
 }
 
 impl NodeTls {
@@ -44,6 +47,7 @@ impl NodeTls {
             rejections: RejectionCounters::default(),
             log_limit: LogLimiter::default(),
             cert_error: Mutex::default(),
+            rejected_peers: Mutex::default(),
         };
         if let Some(credentials) = tls.credentials() {
             tls.validate(&credentials)?;
@@ -67,6 +71,7 @@ impl NodeTls {
             rejections: RejectionCounters::default(),
             log_limit: LogLimiter::default(),
             cert_error: Mutex::default(),
+            rejected_peers: Mutex::default(),
         })
     }
 
@@ -84,9 +89,9 @@ impl NodeTls {
         })
     }
 
-    /// Returns the expiry time of the certificate, in milliseconds since the Unix epoch.
+    /// Returns the earliest expiry time of the certificate and its CAs, in milliseconds since the Unix epoch.
     pub(crate) fn expiry_ms(&self) -> Option<u64> {
-        let expiry = self.credentials()?.own.as_ref()?.expiry;
+        let expiry = self.credentials()?.own.as_ref()?.expiry_with_root;
         let since_epoch = expiry.duration_since(SystemTime::UNIX_EPOCH).ok()?;
         u64::try_from(since_epoch.as_millis()).ok()
     }
@@ -106,6 +111,40 @@ impl NodeTls {
             .cert_error
             .lock()
             .unwrap_or_else(PoisonError::into_inner) = error;
+    }
+
+    /// Returns whether peers reject the certificate as expired.
+    pub(crate) fn has_expired(&self) -> bool {
+        let expiry = self
+            .credentials()
+            .and_then(|credentials| Some(credentials.own.as_ref()?.expiry));
+        expiry.is_some_and(|expiry| expiry < SystemTime::now())
+    }
+
+    /// Records an attempt to connect to `peer`. `error` is set if its TLS handshake has failed.
+    pub(crate) fn record_dial(&self, peer: &str, error: Option<HandshakeError>) {
+        let mut rejected = self
+            .rejected_peers
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        match error {
+            Some(HandshakeError::Expired) => {
+                rejected.insert(peer.to_owned(), "has expired or is not valid yet")
+            }
+            Some(HandshakeError::UntrustedCa) => {
+                rejected.insert(peer.to_owned(), "was issued by an untrusted CA")
+            }
+            Some(_) | None => rejected.remove(peer),
+        };
+    }
+
+    /// Returns what is wrong with the certificate of `peer`, or an empty string.
+    pub(crate) fn peer_cert_problem(&self, peer: &str) -> &'static str {
+        let rejected = self
+            .rejected_peers
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        rejected.get(peer).copied().unwrap_or_default()
     }
 
     /// Counts a failed handshake in the metrics and logs it, subject to a rate limit.
@@ -145,7 +184,9 @@ impl NodeTls {
             )));
         }
         if cert.expiry <= SystemTime::now() {
-            return Err(TlsError::Invalid("the certificate has expired".to_owned()));
+            return Err(TlsError::Invalid(
+                "the certificate has expired, or that of an intermediate CA".to_owned(),
+            ));
         }
         Ok(())
     }
@@ -175,17 +216,27 @@ async fn reload_loop(tls: Arc<NodeTls>) {
     let Some(reloader) = &tls.reloader else {
         return;
     };
+    let mut has_startup_error = !tls.cert_error().is_empty();
     let mut ticks = interval(RELOAD_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
         match reloader.poll(|renewed| tls.validate_renewal(renewed)) {
+            // The certificate from the start may have become valid since.
+            Ok(ReloadOutcome::Unchanged) if has_startup_error => {
+                let current = reloader.current();
+                if current.check_accepted_by(&current).is_ok() {
+                    has_startup_error = false;
+                    tls.set_cert_error(String::new());
+                }
+            }
             Ok(ReloadOutcome::Unchanged) => {}
             Ok(ReloadOutcome::Renewed(_)) => {
                 tracing::info!("loaded a renewed TLS certificate");
                 tls.set_cert_error(String::new());
             }
             Err(error) => {
+                has_startup_error = false;
                 tracing::error!(
                     "cannot load the new TLS files; keeping the current certificate: {error}"
                 );

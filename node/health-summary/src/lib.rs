@@ -35,6 +35,7 @@ mod quorum_recovery;
 mod quotas;
 mod recovery_commands;
 mod redis_rejections;
+mod rejected_certificates;
 mod store_damage;
 #[cfg(test)]
 mod tests;
@@ -74,7 +75,8 @@ impl HealthSummary {
         now_ms: u64,
     ) -> Self {
         let view = ClusterView::new(topology, statuses, now_ms);
-        let mut findings = unreachable::findings(&view);
+        let mut findings = rejected_certificates::findings(&view);
+        findings.extend(unreachable::findings(&view));
         findings.extend(quorum_recovery::findings(&view));
         findings.extend(witnesses::log_findings(&view));
         findings.extend(catch_ups::findings(&view));

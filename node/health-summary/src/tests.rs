@@ -563,3 +563,36 @@ fn keyspace_at_its_quota_is_named_once() {
         "Keyspace logs has reached its size quota, and rejects writes that add data. Other requests are served normally.",
     );
 }
+
+#[test]
+fn rejected_certificate_is_named_instead_of_a_lost_zone_unless_only_one_node_objects() {
+    let reject_a1 = |status: &mut pb::StatusResponse| {
+        status.peers[0].certificate_problem = "has expired".into()
+    };
+    let silent = || {
+        ClusterStatuses::healthy()
+            .partition("a", &["b", "c"])
+            .without("a")
+    };
+
+    let summary = silent().with("", reject_a1).summary(|_| {});
+    assert!(
+        summary
+            .text
+            .starts_with("The TLS certificate of node a1 in zone a has expired"),
+        "{summary:?}"
+    );
+    let all = format!("{summary:?}");
+    assert!(
+        !all.contains("retire") && all.contains("Node a2 in zone a has been down"),
+        "{all}"
+    );
+
+    assert!(
+        silent()
+            .with("b1", reject_a1)
+            .summary(|_| {})
+            .text
+            .starts_with("Zone a has been down")
+    );
+}

@@ -6,6 +6,7 @@ use crate::dead_nodes::down_node_finding;
 use crate::finding::Finding;
 use crate::format::join_names;
 use crate::recovery_commands::RETIRE_NEEDS_QUORUM;
+use crate::rejected_certificates::certificate_problem;
 
 const NETWORK_ADVICE: &str =
     "Check the network. Pending writes are replicated when the connection is restored.";
@@ -31,7 +32,9 @@ fn check_zones(view: &ClusterView<'_>) -> Vec<Finding> {
     let (mut found, mut checked) = (Vec::new(), Vec::<&str>::new());
     for zone in zones.iter().copied() {
         if let Some(ms) = view.isolation_ms(zone).filter(|_| can_be_blamed(zone)) {
-            found.push(isolated_zone_finding(view, zone, ms).with_location(zone));
+            if !has_rejected_node(view, zone) {
+                found.push(isolated_zone_finding(view, zone, ms).with_location(zone));
+            }
         } else {
             found.extend(
                 checked
@@ -42,6 +45,12 @@ fn check_zones(view: &ClusterView<'_>) -> Vec<Finding> {
         }
     }
     found
+}
+
+/// A zone in which a node answers with an invalid certificate is neither down nor partitioned.
+fn has_rejected_node(view: &ClusterView<'_>, zone: &str) -> bool {
+    view.nodes_of(zone)
+        .any(|node| certificate_problem(view, node).is_some())
 }
 
 fn isolated_zone_finding(view: &ClusterView<'_>, zone: &str, ms: u64) -> Finding {
@@ -100,7 +109,8 @@ fn check_zone_link(view: &ClusterView<'_>, zone: &str, other: &str) -> Option<Fi
 fn check_node<'a>(view: &ClusterView<'a>, node: &NodeWithStatus<'a>) -> Option<Finding> {
     let ms = view
         .unreachable_ms(node)
-        .filter(|_| view.isolation_ms(node.zone).is_none())?;
+        .filter(|_| certificate_problem(view, node).is_none())
+        .filter(|_| view.isolation_ms(node.zone).is_none() || has_rejected_node(view, node.zone))?;
     let (name, zone, since) = (node.name, node.zone, view.format_since(ms));
     let finding = if node.status.is_some() {
         Finding::bad(

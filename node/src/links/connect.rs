@@ -42,7 +42,13 @@ pub(super) async fn connect_data_link(
 }
 
 pub(super) async fn connect(address: &PeerAddress, tls: &NodeTls) -> Result<Channel, Status> {
-    connect_to(&address.peer_addr, tls.dialer(&address.name), tls.mode).await
+    let connected = connect_to(&address.peer_addr, tls.dialer(&address.name), tls.mode).await;
+    let cause = connected.as_ref().err().and_then(std::error::Error::source);
+    tls.record_dial(
+        &address.name,
+        cause.and_then(|cause| HandshakeError::from_io(cause.downcast_ref()?)),
+    );
+    connected
 }
 
 /// Connects to the node at `addr`, using TLS if `dial` is given.
@@ -64,14 +70,18 @@ async fn open_channel(
         match dial.connect(addr).await {
             Ok(stream) => return channel_from_stream(&endpoint, stream).await,
             Err(error) if mode.accepts_plain_text() && is_plain_text_peer(&error) => {}
-            Err(error) => return Err(Status::unavailable(error.to_string())),
+            Err(error) => {
+                let mut status = Status::unavailable(error.to_string());
+                status.set_source(Arc::new(error));
+                return Err(status);
+            }
         }
     }
     let connected = endpoint.connect().await;
     connected.map_err(|error| Status::unavailable(format_error_chain(&error)))
 }
 
-fn endpoint(addr: &str) -> Result<Endpoint, Status> {
+pub(super) fn endpoint(addr: &str) -> Result<Endpoint, Status> {
     let endpoint = Endpoint::from_shared(format!("http://{addr}"));
     let endpoint = endpoint.map_err(|error| Status::invalid_argument(error.to_string()))?;
     Ok(endpoint

@@ -3,7 +3,7 @@
 //! The node's own faults are checked apart from its shards, because a hung core delays every probe.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use meridian_core::api::node_condition::NodeCondition;
@@ -181,12 +181,7 @@ fn find_fault(shared: &NodeState, shards: &ShardHealth, is_hung: bool) -> Option
 
 /// A node that also accepts plain text can still serve without its certificate.
 fn has_expired_certificate(shared: &NodeState) -> bool {
-    let now_ms = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis();
-    let has_expired = shared
-        .tls
-        .expiry_ms()
-        .is_some_and(|ms| u128::from(ms) < now_ms);
-    has_expired && shared.tls.mode == TlsMode::Required
+    shared.tls.has_expired() && shared.tls.mode == TlsMode::Required
 }
 
 /// Returns whether this node receives no heartbeat from its zone, and either cannot serve or depends on relays

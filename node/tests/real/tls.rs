@@ -285,3 +285,41 @@ async fn connections_close_gracefully_before_certificate_expiry_and_lose_no_requ
         assert!(result.as_ref().err().is_none_or(is_unsent), "{result:?}");
     }
 }
+
+#[tokio::test]
+async fn peers_report_an_expired_certificate_until_it_is_renewed() {
+    let cluster = Cluster::prepare(&[1, 1], &[]);
+    let certs = TestCa::for_cluster(cluster.dir.path());
+    certs.issue_for_nodes(2);
+    cluster.set_tls("required");
+    let mut cluster = cluster.start_all();
+    let operator = certs.issue(Role::Operator, "root", Duration::ZERO);
+    let admin = AdminClient::new(connect(&format!("{}:7400", cluster.nodes[0].ip), operator));
+    let expect_problem = async |expected: &str| {
+        let reported = eventually(async || {
+            let peer = admin
+                .clone()
+                .status(StatusRequest {})
+                .await
+                .unwrap()
+                .into_inner()
+                .peers
+                .remove(0);
+            (peer.certificate_problem == expected)
+                .then_some(())
+                .ok_or(peer)
+        });
+        reported.await.unwrap();
+    };
+
+    cluster.kill(1);
+    certs.sign(
+        &meridian_tls::Identity::new("test", Role::Node, "n2").unwrap(),
+        SystemTime::now() + Duration::from_secs(10),
+    );
+    cluster.spawn(1);
+    expect_problem("has expired or is not valid yet").await;
+
+    certs.issue(Role::Node, "n2", Duration::ZERO);
+    expect_problem("").await;
+}

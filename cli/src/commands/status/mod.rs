@@ -306,6 +306,19 @@ fn node_row(
             };
             [state, leads, store, human_format::age(uptime)]
         }
+        Err(error)
+            if error
+                .metadata()
+                .get("tls")
+                .is_some_and(|cause| cause == "expired") =>
+        {
+            [
+                "TLS certificate expired or not valid yet".to_owned(),
+                String::new(),
+                String::new(),
+                String::new(),
+            ]
+        }
         Err(_error) => {
             let reached_by = network_partitions::node_in_contact_with(contacts, &node.node);
             let state = reached_by.map_or_else(

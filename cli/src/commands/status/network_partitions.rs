@@ -304,6 +304,7 @@ mod tests {
     /// reaches all others.
     fn status(zone: &str, unreachable: &[&str], backlogs: &[(&str, u64)]) -> wire::StatusResponse {
         let peer = |(zone, node): &(&str, &str)| wire::PeerStatus {
+            certificate_problem: String::new(),
             overdue: false,
             zone: (*zone).to_owned(),
             node: (*node).to_owned(),

@@ -31,6 +31,7 @@ pub(crate) fn peer_statuses(calls: &CoreClient, catalog: &Catalog) -> Vec<pb::Pe
     let peers = calls.links.peers().into_iter();
     peers
         .map(|(node, address, connected)| pb::PeerStatus {
+            certificate_problem: calls.shared.tls.peer_cert_problem(&address.name).to_owned(),
             zone: address.zone_name,
             node: address.name,
             connected,
