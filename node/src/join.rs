@@ -83,6 +83,8 @@ pub fn join(mut args: Args) -> Result<Args, JoinError> {
     let Some(config) = JoinConfig::from_args(&args)? else {
         return Ok(args);
     };
+    args.join_peers.clone_from(&config.peers);
+
     let path = config.data.join("cluster.toml");
     if !is_saved(&path) {
         if config.is_initial_member && (config.may_bootstrap || is_initialized(&config.data)) {

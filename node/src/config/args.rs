@@ -89,6 +89,17 @@ pub struct Args {
     /// Number of core threads, which run the shards' Raft groups (default: one per CPU).
     #[arg(long, env = "KV_NODE_CORE_THREADS", value_name = "N")]
     pub core_threads: Option<u32>,
+    /// Keep serving for this many milliseconds after SIGTERM, while a load balancer stops routing to the node.
+    #[arg(
+        long,
+        env = "KV_NODE_STOP_DELAY_MS",
+        value_name = "MS",
+        default_value_t = 0
+    )]
+    pub stop_delay_ms: u64,
+    /// The peer addresses through which the node would join, also if it is an initial member.
+    #[arg(skip)]
+    pub join_peers: Vec<String>,
     /// Print the man page and exit.
     #[arg(long, hide = true, exclusive = true)]
     pub manual: bool,

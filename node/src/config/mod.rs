@@ -77,6 +77,8 @@ pub struct NodeConfig {
     pub cluster: ClusterSeed,
     /// Whether the node joins an existing cluster instead of being an initial member.
     pub joins: bool,
+    /// Peer addresses of nodes that the cluster file may not list.
+    pub join_peers: Vec<String>,
     /// This node's entry in the cluster file.
     pub node: NodeSeed,
     /// Name of this node's zone.
@@ -136,6 +138,8 @@ pub struct NodeConfig {
     pub store: meridian_storage::RocksOptions,
     /// How long open requests may take to finish during shutdown.
     pub drain_timeout: Duration,
+    /// How long the node keeps serving after SIGTERM.
+    pub stop_delay: Duration,
     /// How long an fsync may hang before the node exits. If `None`, it never does.
     pub disk_stall_timeout: Option<Duration>,
     /// The settings of the background scrub and of automatic rebuilds.
@@ -235,12 +239,9 @@ impl NodeConfig {
                 accept_torn_log: args.accept_torn_log,
                 ..file.store.validate(&memory.default_store())?
             },
-            drain_timeout: Duration::from_millis(in_range(
-                "drain_ms",
-                file.drain_ms,
-                0,
-                DRAIN_MS_MAX,
-            )?),
+            drain_timeout: shutdown_time("drain_ms", file.drain_ms)?,
+            stop_delay: shutdown_time("--stop-delay-ms", args.stop_delay_ms)?,
+            join_peers: args.join_peers.clone(),
             disk_stall_timeout: disk_stall_timeout(file.disk_stall_ms)?,
             grants: file.grants,
             scrub: validated_scrub(file.scrub)?,
@@ -250,6 +251,10 @@ impl NodeConfig {
             node,
         })
     }
+}
+
+fn shutdown_time(field: &'static str, ms: u64) -> Result<Duration, ConfigError> {
+    in_range(field, ms, 0, DRAIN_MS_MAX).map(Duration::from_millis)
 }
 
 fn disk_stall_timeout(ms: u64) -> Result<Option<Duration>, ConfigError> {
@@ -335,14 +340,9 @@ impl NodeConfig {
             Some(format!("{flag} {given} has no effect, because the cluster file lists {listed} for this node; {advice}"))
         });
 
-        let cert = args
-            .cert
-            .as_ref()
-            .filter(|_| self.tls.files.is_none())
-            .map(|_| {
-                "--cert has no effect, because TLS is off; set `tls` in the configuration file"
-                    .to_owned()
-            });
+        let cert = self.tls.has_unused_cert.then(|| {
+            "--cert has no effect, nor has the setting `cert`: TLS is off, so this node serves plain text; set `tls` in the configuration file".to_owned()
+        });
         overridden.chain(cert).collect()
     }
 

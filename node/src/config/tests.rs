@@ -73,9 +73,26 @@ fn zone_id_is_its_position_in_the_file() {
 }
 
 #[test]
+fn certificate_in_the_file_causes_a_warning_only_while_tls_is_off() {
+    for (tls, warnings) in [("off", 1), ("both", 0)] {
+        let config = format!(
+            "cluster = 'cluster.toml'\nnode = 'n1'\ndata = 'data'\ncert = 'n1.crt'\ntls = '{tls}'"
+        );
+        assert_eq!(
+            load(CLUSTER, &config, |_| {})
+                .unwrap()
+                .unused_flag_warnings(&Args::default())
+                .len(),
+            warnings
+        );
+    }
+}
+
+#[test]
 fn flags_that_the_configuration_overrides_cause_warnings() {
     let config = "cluster = \"cluster.toml\"\nnode = \"n1\"\ndata = \"data\"";
-    let config = load(CLUSTER, config, |_| {}).unwrap();
+    let plain = load(CLUSTER, config, |_| {}).unwrap();
+    let config = load(CLUSTER, config, |args| args.cert = Some("n1.crt".into())).unwrap();
     let args = Args {
         zone: Some("us-east".to_owned()),
         addr: Some("127.77.1.9:7400".to_owned()),
@@ -90,7 +107,7 @@ fn flags_that_the_configuration_overrides_cause_warnings() {
         .filter_map(|warning| warning.split(' ').next())
         .collect();
     assert_eq!(flags, ["--addr", "--cert"]);
-    assert!(config.unused_flag_warnings(&Args::default()).is_empty());
+    assert!(plain.unused_flag_warnings(&Args::default()).is_empty());
 }
 
 #[test]

@@ -47,6 +47,8 @@ pub struct TlsConfig {
     pub mode: TlsMode,
     /// Paths of the certificate, the private key and the CA certificate, or `None` if TLS is off.
     pub files: Option<CertFiles>,
+    /// Whether a certificate is configured although TLS is off.
+    pub(super) has_unused_cert: bool,
 }
 
 impl TlsConfig {
@@ -62,7 +64,12 @@ impl TlsConfig {
             TlsMode::Off => None,
             TlsMode::Both | TlsMode::Required => Some(CertFiles::from_cert(cert)),
         };
-        Self { mode, files }
+        let has_unused_cert = files.is_none() && (args.cert.is_some() || file.cert.is_some());
+        Self {
+            mode,
+            files,
+            has_unused_cert,
+        }
     }
 }
 

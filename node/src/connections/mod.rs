@@ -13,6 +13,7 @@ mod acceptor;
 mod connection;
 pub(crate) mod fd_budget;
 pub(crate) mod framed;
+mod listen;
 mod maybe_tls_stream;
 mod serve;
 
@@ -41,6 +42,7 @@ use maybe_tls_stream::MaybeTlsStream;
 
 pub(crate) use acceptor::Acceptor;
 pub(crate) use connection::{Connection, RemoteInfo};
+pub(crate) use listen::listen_on;
 pub(crate) use serve::{serve, wait_for_shutdown};
 
 /// Pause after a failed `accept`, for example when the whole system has run out of file
@@ -128,7 +130,8 @@ impl LimitedListener {
                 accepted = accept_any(&self.listeners) => accepted,
             };
             match accepted {
-                Ok((stream, address)) => {
+                Ok((stream, mut address)) => {
+                    address.set_ip(address.ip().to_canonical());
                     if let Some(connection) = self.admit(stream, address) {
                         return connection;
                     }

@@ -2,9 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use meridian_core::config::NodeSeed;
 use meridian_proto::peer::v1::peer_client::PeerClient;
 use meridian_proto::peer::v1::{JoinResponse, RebuildRequest};
+use meridian_tls::Dialer;
 use tokio::time::{sleep, timeout};
 use tonic::{Code, Status};
 
@@ -29,16 +29,22 @@ pub(crate) async fn request_from_peers(config: &NodeConfig, tls: &NodeTls) -> Re
     }
     let (files, started) = (RebuildFiles::new(&config.data), Instant::now());
     files.check_space()?;
-    let peers = config
-        .cluster
-        .nodes
-        .iter()
-        .filter(|node| node.id != config.node.id);
-    let mut obstacle = "the cluster file lists no other node".to_owned();
-    for peer in peers
-        .cycle()
-        .take_while(|_| started.elapsed() < RETRY_TIMEOUT)
-    {
+
+    // The cluster file may list only this node, if the others have joined later.
+    let listed = config.cluster.nodes.iter().map(|node| &node.peer_addr);
+    let mut peers = config.join_peers.clone();
+    peers.extend(
+        listed
+            .filter(|peer| !config.join_peers.contains(peer))
+            .cloned(),
+    );
+    peers.retain(|peer| *peer != config.node.peer_addr);
+
+    let mut obstacle = "the cluster file lists no other node, and `join` is not set".to_owned();
+    for (attempts, peer) in peers.iter().cycle().enumerate() {
+        if attempts >= peers.len() && started.elapsed() >= RETRY_TIMEOUT {
+            break;
+        }
         let attempt = timeout(ATTEMPT_TIMEOUT, request(config, tls, peer)).await;
         match attempt.unwrap_or_else(|_elapsed| Err(Status::unavailable("the request timed out"))) {
             Ok(members) => {
@@ -49,19 +55,19 @@ pub(crate) async fn request_from_peers(config: &NodeConfig, tls: &NodeTls) -> Re
             Err(status) if status.code() == Code::FailedPrecondition => {
                 return Err(status.message().to_owned());
             }
-            Err(status) => obstacle = format!("{} (from node {})", status.message(), peer.name),
+            Err(status) => obstacle = format!("{} (from {peer})", status.message()),
         }
         sleep(RETRY_PAUSE).await;
     }
     Err(obstacle)
 }
 
-async fn request(
-    config: &NodeConfig,
-    tls: &NodeTls,
-    peer: &NodeSeed,
-) -> Result<JoinResponse, Status> {
-    let channel = connect_to(&peer.peer_addr, tls.dialer(&peer.name), tls.mode).await?;
+async fn request(config: &NodeConfig, tls: &NodeTls, peer: &str) -> Result<JoinResponse, Status> {
+    let any_node = tls.dialer("").map(|dialer| Dialer {
+        node: None,
+        ..dialer
+    });
+    let channel = connect_to(peer, any_node, tls.mode).await?;
     let request = RebuildRequest {
         cluster: config.cluster.cluster.clone(),
         node: config.node.name.clone(),

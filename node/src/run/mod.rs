@@ -44,11 +44,11 @@ use meridian_core::log::value_locator;
 use meridian_storage::{DiskEngine, Engine, StorageError};
 use meridian_tls::{AppProtocol, TlsError};
 use thiserror::Error;
-use tokio::net::TcpListener;
 
 use crate::clock::Clock;
 use crate::config::NodeConfig;
 use crate::connections::fd_budget::{self, ConnectionLimits};
+use crate::connections::listen_on;
 use crate::connections::{Acceptor, LimitedListener};
 use crate::core_client::CoreClient;
 use crate::cores::{self, CoreStartError};
@@ -268,7 +268,9 @@ async fn serve_store(
     let health_task = readiness::announce(config, &node.calls, &servers);
     let scrub = crate::scrub::spawn(config.scrub, &node.calls, &node.engine);
     let rebuild = crate::rebuild::spawn(config.scrub.rebuild, &node.calls, &node.engine);
-    let reason = shutdown_signals.wait(&node.calls.shared).await;
+    let reason = shutdown_signals
+        .wait(&node.calls.shared, config.stop_delay)
+        .await;
     // From here on, only the shutdown sequence may update the health status.
     drop((history, scrub, rebuild));
     health_task.abort();
@@ -349,7 +351,7 @@ async fn bind(
 ) -> Result<LimitedListener, RunError> {
     let (mut listeners, mut skipped) = (Vec::new(), Vec::new());
     for address in addresses.iter().copied() {
-        match TcpListener::bind(address).await {
+        match listen_on(address).await {
             Ok(listener) => listeners.push(listener),
             Err(source) => {
                 let fatal = [ErrorKind::AddrInUse, ErrorKind::PermissionDenied];

@@ -59,9 +59,15 @@ impl ShutdownSignals {
         })
     }
 
-    pub(super) async fn wait(mut self, shared: &NodeState) -> ShutdownReason {
+    pub(super) async fn wait(mut self, shared: &NodeState, stop_delay: Duration) -> ShutdownReason {
+        let terminated = async {
+            self.terminate.recv().await;
+            // A second signal ends the delay.
+            timeout(stop_delay, self.terminate.recv()).await
+        };
+
         tokio::select! {
-            _ = self.terminate.recv() => ShutdownReason::Signal,
+            _ = terminated => ShutdownReason::Signal,
             _ = self.interrupt.recv() => ShutdownReason::Signal,
             () = shared.rebuild.restart.notified() => ShutdownReason::Rebuild,
             reason = self.poison.wait_for(Option::is_some) => {

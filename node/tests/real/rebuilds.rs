@@ -267,3 +267,27 @@ async fn replicas_that_are_all_damaged_in_different_values_repair_each_other() {
             .await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_node_of_its_cluster_file_is_rebuilt_through_its_join_peers() {
+    let (mut cluster, store) = start_and_stop_first(&[3]).await;
+    drop(store);
+    damage_footer(&cluster);
+    let path = cluster.dir.path().join("cluster.toml");
+    let listed = std::fs::read_to_string(&path).unwrap();
+    std::fs::write(
+        &path,
+        listed.split_once("[[node]]\nname = \"n2\"").unwrap().0,
+    )
+    .unwrap();
+    assert!(
+        run_to_exit(cluster.command(0))
+            .1
+            .contains("`join` is not set")
+    );
+
+    let mut command = cluster.command(0);
+    command.arg(format!("--join={}:7401", cluster.nodes[1].ip));
+    cluster.spawn_with(0, command);
+    expect_rebuilt(&cluster, 0).await;
+}
