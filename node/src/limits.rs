@@ -135,6 +135,16 @@ pub(crate) const CHUNK_BYTES_MAX: usize = 32 << 10;
 /// of 140 ms.
 pub(crate) const WINDOW_BYTES: u32 = 8 << 20;
 
+/// The flow-control window of a proxied response, which the proxying node buffers for a client that does not read.
+pub(crate) const PROXY_STREAM_WINDOW_BYTES: u32 = 1 << 20;
+
+/// The flow-control window of the connection that all proxied calls to one node share. It is many times that of a
+/// stream, so that stalled clients do not block the others.
+pub(crate) const PROXY_CONNECTION_WINDOW_BYTES: u32 = 512 << 20;
+
+/// How long a proxied stream continues after its connection has started to close, so that pending replies arrive.
+pub(crate) const PROXY_CLOSE_DELAY: Duration = Duration::from_millis(500);
+
 /// Maximum delay that fault injection can add to the messages between two zones.
 pub(crate) const DELAY_MS_MAX: u64 = 10_000;
 

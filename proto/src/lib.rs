@@ -33,6 +33,7 @@ pub mod peer {
 }
 
 mod members;
+pub mod proxy;
 pub mod retry;
 pub mod routing;
 pub mod trace;

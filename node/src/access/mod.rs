@@ -25,6 +25,7 @@ mod in_process;
 mod login;
 mod passwords;
 mod principal;
+mod proxied_caller;
 mod rpc_policy;
 mod stream_revocation;
 
@@ -47,6 +48,7 @@ pub(crate) use in_process::InProcessChannel;
 pub(crate) use login::{log_in, log_in_with_password};
 pub(crate) use passwords::PasswordService;
 pub(crate) use principal::{Principal, UserDirectory};
+pub(crate) use proxied_caller::ProxiedCaller;
 pub(crate) use stream_revocation::while_authorized;
 
 /// Middleware that authenticates and authorizes calls to all gRPC services on a port.

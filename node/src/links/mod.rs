@@ -36,6 +36,7 @@ mod peer_address;
 mod peer_rpc;
 mod peer_status;
 mod peer_versions;
+mod proxy_channels;
 mod rebuild;
 mod reconnect_policy;
 mod send_queue;
@@ -67,6 +68,7 @@ pub(crate) use incoming::PeerService;
 pub(crate) use join::join_response;
 pub(crate) use peer_rpc::{CallFailure, PeerRpcClient, RedisHandler};
 pub(crate) use peer_status::{PeerStatusSample, StatusProvider};
+pub(crate) use proxy_channels::ProxyChannels;
 
 /// The load on this node's busiest data link to one zone.
 #[derive(Clone, Copy, Debug, Default)]

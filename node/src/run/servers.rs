@@ -30,12 +30,15 @@ use crate::access::{AccessLayer, DenialRecorder, UserDirectory};
 use crate::config::NodeConfig;
 use crate::connections::{LimitedListener, reject_if_over_limit, serve, wait_for_shutdown};
 use crate::console::{self, Console, ConsoleSessions};
-use crate::limits::{LINK_MESSAGE_BYTES_MAX, REQUEST_BYTES_MAX, RESPONSE_BYTES_MAX, WINDOW_BYTES};
+use crate::limits::{
+    LINK_MESSAGE_BYTES_MAX, PROXY_CONNECTION_WINDOW_BYTES, REQUEST_BYTES_MAX, RESPONSE_BYTES_MAX,
+    WINDOW_BYTES,
+};
 use crate::links::{PeerService, RedisHandler, StatusProvider};
 use crate::metrics::{self, ConnectionCount, Scraper};
 use crate::redis::RedisFrontend;
 use crate::service::diagnostics::DiagnosticsService;
-use crate::service::{AdminService, KvService, Metered, ReadersService, StorageHandle};
+use crate::service::{AdminService, CallProxy, KvService, Metered, ReadersService, StorageHandle};
 
 const KEEPALIVE: Duration = Duration::from_secs(10);
 
@@ -93,7 +96,8 @@ pub(super) async fn start(
         connections: ConnectionCount::new(listeners.clients.permits()),
     });
     let (health, services) = client_services(config, node, &admin, &scraper);
-    let clients = client_server(&access, listeners.clients, services.clone(), clients_stop)?;
+    let proxy = CallProxy::new(&node.calls, &access, &services);
+    let clients = client_server(&access, listeners.clients, &proxy, clients_stop)?;
     let status = admin.status_provider();
     let handlers = (status.clone(), redis.forward_handler());
     let redis = listeners.redis.map(|port| redis.serve(port, redis_stop));
@@ -101,7 +105,7 @@ pub(super) async fn start(
     set_health(&health, &READY_SERVICES, ServingStatus::NotServing).await;
     set_health(&health, &[LIVE], ServingStatus::Serving).await;
     let stop = others_stop.clone();
-    let peers = peer_server(node, &access, listeners.peers, handlers, stop);
+    let peers = peer_server(node, &access, listeners.peers, handlers, &proxy, stop);
     let shared = Arc::clone(&node.calls.shared);
     let pubsub_task = tokio::spawn(async move { shared.pubsub.deliver_inbox().await });
     let mut others = vec![peers, pubsub_task];
@@ -206,10 +210,10 @@ fn client_services(
 fn client_server(
     access: &AccessLayer,
     listener: LimitedListener,
-    services: Routes,
+    proxy: &Arc<CallProxy>,
     shutdown: watch::Receiver<bool>,
 ) -> Result<impl Future<Output = ()> + Send + use<>, RunError> {
-    let services = server_builder(access).add_routes(services);
+    let services = server_builder(access).add_routes(proxy.client_routes());
     let services = grpc_reflection::add(services).map_err(|error| RunError::System {
         action: "set up gRPC reflection",
         detail: error.to_string(),
@@ -247,6 +251,7 @@ fn peer_server(
     access: &AccessLayer,
     listener: LimitedListener,
     handlers: (StatusProvider, RedisHandler),
+    proxy: &Arc<CallProxy>,
     shutdown: watch::Receiver<bool>,
 ) -> JoinHandle<()> {
     let calls = &node.calls;
@@ -262,7 +267,9 @@ fn peer_server(
     let peer = PeerServer::new(links).max_decoding_message_size(LINK_MESSAGE_BYTES_MAX);
     tokio::spawn(serve(
         listener,
-        server_builder(access).add_service(peer),
+        server_builder(access)
+            .initial_connection_window_size(PROXY_CONNECTION_WINDOW_BYTES)
+            .add_routes(proxy.peer_routes().add_service(peer)),
         Some(framed),
         shutdown,
     ))

@@ -9,6 +9,7 @@
 //! * `readers`: the `Readers` service, for parallel reads and cache invalidation.
 //! * `admin_api`: the `Admin`, `Nodes`, `Users`, `Usage` and `Backups` services.
 //! * `measurements`: the `Lag` and `Digest` RPCs of the `Admin` service.
+//! * `proxy`: passes a call to the node that it names, for clients behind a load balancer.
 //! * `deadline` and `size_limit`: the time and size limits that the services share.
 //! * `metered`, `request_body` and `response_body`: the accounting of each call's rate, client and memory.
 
@@ -18,6 +19,7 @@ mod deadline;
 pub(crate) mod diagnostics;
 mod measurements;
 mod metered;
+mod proxy;
 mod readers;
 mod request_body;
 mod response_body;
@@ -37,6 +39,7 @@ use crate::memory::BufferAccount;
 
 pub(crate) use client_api::dispatch::{ShardOp, WireResponse, fresh_op_id};
 pub(crate) use metered::Metered;
+pub(crate) use proxy::CallProxy;
 pub(crate) use readers::ReadersService;
 pub(crate) use watch::{ChangeSeen, KeyWaiters, RemoteShardPollers};
 

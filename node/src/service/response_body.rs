@@ -69,7 +69,7 @@ fn encode(message: &impl Message) -> Result<Bytes, Status> {
     Ok(bytes.into())
 }
 
-fn trailers(status: Status) -> Frame<Bytes> {
+pub(super) fn trailers(status: Status) -> Frame<Bytes> {
     let mut headers = status.into_http::<()>().into_parts().0.headers;
     headers.remove(http::header::CONTENT_TYPE);
     Frame::trailers(headers)
