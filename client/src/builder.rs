@@ -11,6 +11,7 @@ use crate::endpoints::Endpoints;
 use crate::error::Error;
 use crate::node_address::TransportSettings;
 use crate::password_auth::LoginInterceptor;
+use crate::proxy_choice::choose_route;
 use crate::retry::bounded_timeout;
 use crate::routes::RoutingTable;
 use crate::topology_discovery::discover_initial;
@@ -25,6 +26,7 @@ pub struct ClientBuilder {
     pub(crate) zone: Option<String>,
     pub(crate) stay_in_zone: bool,
     pub(crate) forward: bool,
+    via_endpoint: bool,
     pub(crate) keyspace: String,
     pub(crate) timeout: Duration,
     pub(crate) ca: Option<PathBuf>,
@@ -49,6 +51,7 @@ impl Default for ClientBuilder {
             zone: None,
             stay_in_zone: false,
             forward: false,
+            via_endpoint: false,
             keyspace: DEFAULT_KEYSPACE.to_owned(),
             timeout: Duration::from_secs(5),
             ca: None,
@@ -96,6 +99,16 @@ impl ClientBuilder {
     #[must_use]
     pub fn forward(mut self) -> Self {
         self.forward = true;
+        self
+    }
+
+    /// Sends all calls through the endpoints, such as a load balancer, and never to the addresses that the nodes advertise.
+    ///
+    /// Without this option, the client does so once it has found those addresses unreachable. If a balancer spans zones,
+    /// also set the [`zone`](Self::zone).
+    #[must_use]
+    pub fn via_endpoint(mut self) -> Self {
+        self.via_endpoint = true;
         self
     }
 
@@ -173,14 +186,24 @@ impl ClientBuilder {
                 self.endpoints.len()
             )));
         }
-        let links = LinkPool::new(self.build_transport()?);
-        let endpoints = Endpoints::new(&self.endpoints)?;
+        let (transport, endpoints) = (self.build_transport()?, Endpoints::new(&self.endpoints)?);
+        let links =
+            LinkPool::new(transport.with_proxies(endpoints.addresses(), self.via_endpoint)?);
+
         let selects_zone = self.zone.is_none();
         let topology = discover_initial(&endpoints, &links, self.timeout, selects_zone).await?;
         let routes = RoutingTable::new(&topology, self.zone.as_deref(), |address| {
             links.get_or_create(address)
         })?;
         links.retain(&routes);
+        Box::pin(choose_route(
+            &links.transport,
+            &endpoints,
+            &routes,
+            &topology.node,
+        ))
+        .await;
+
         let keyspace = self.keyspace.clone();
         Ok(Client::from_parts(
             SharedClientState::new(self, endpoints, links, routes),

@@ -16,6 +16,8 @@ use crate::endpoints::Endpoints;
 use crate::error::Error;
 use crate::link::{Link, OperationReply};
 use crate::node_address::{NodeAddress, TransportSettings};
+use crate::proxy_choice::choose_route;
+use crate::proxy_endpoints::Route;
 use crate::results::ServedBy;
 use crate::retry::{RetryBudget, attempt_timeout};
 use crate::retry_loop::{RetryLoop, can_fail_over};
@@ -49,7 +51,7 @@ pub(crate) struct SharedClientState {
 /// The client's connections to nodes, one `Link` per address and expected node name. They are
 /// reused when the topology changes.
 pub(crate) struct LinkPool {
-    transport: TransportSettings,
+    pub(crate) transport: TransportSettings,
     by_address: Mutex<HashMap<NodeAddress, Arc<Link>>>,
 }
 
@@ -186,14 +188,39 @@ impl SharedClientState {
         let nodes: Vec<NodeAddress> = nodes
             .map(|node| NodeAddress::named(&node.name, &node.addr))
             .collect();
-        let topology = discover(&self.endpoints, &nodes, &self.links, self.timeout).await?;
+        let topology = discover(&self.endpoints, &nodes, &self.links, self.timeout).await;
+        if topology.is_err() && self.is_proxied() {
+            // The endpoints are down, but the nodes may be reachable by now.
+            Box::pin(choose_route(
+                &self.links.transport,
+                &self.endpoints,
+                &current,
+                "",
+            ))
+            .await;
+        }
+        let topology = topology?;
+
         // The client keeps its zone even if that zone was retired, because the zone may be rebuilt.
         let routes = RoutingTable::with_local_zone(&topology, &current.local_zone, |address| {
             self.links.get_or_create(address)
         })?;
         self.links.retain(&routes);
-        *self.routes.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(routes);
+        let routes = Arc::new(routes);
+        *self.routes.write().unwrap_or_else(PoisonError::into_inner) = Arc::clone(&routes);
+
+        Box::pin(choose_route(
+            &self.links.transport,
+            &self.endpoints,
+            &routes,
+            &topology.node,
+        ))
+        .await;
         Ok(())
+    }
+
+    pub(crate) fn is_proxied(&self) -> bool {
+        self.links.transport.proxies.route() == Route::Proxied
     }
 
     /// Returns the zones to which an operation may be sent.
@@ -307,6 +334,11 @@ impl Client {
     /// Returns the name of the client's zone, whose nodes receive its requests first.
     pub fn zone(&self) -> String {
         self.inner.routes().local_zone.clone()
+    }
+
+    /// Returns whether the client currently sends its calls [through its endpoints](ClientBuilder::via_endpoint).
+    pub fn is_via_endpoint(&self) -> bool {
+        self.inner.is_proxied()
     }
 
     /// Executes one operation given as a protobuf message, with routing and retries.

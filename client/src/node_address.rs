@@ -9,6 +9,7 @@ use tonic::transport::Endpoint;
 
 use crate::error::Error;
 use crate::password_auth::{AuthenticatedChannel, LoginInterceptor};
+use crate::proxy_endpoints::{DialSettings, ProxyEndpoints};
 use crate::server_identity::ServerIdentity;
 use crate::verified_channel::{Dialer, PinnedCluster, VerifiedChannel};
 
@@ -48,6 +49,7 @@ pub(crate) struct TransportSettings {
     cert_reloader: Option<Arc<CertReloader>>,
     login: LoginInterceptor,
     cluster: PinnedCluster,
+    pub(crate) proxies: Arc<ProxyEndpoints>,
 }
 
 impl TransportSettings {
@@ -71,6 +73,20 @@ impl TransportSettings {
         Self { login, ..self }
     }
 
+    /// Sets the endpoints that can proxy calls. With `is_required`, they proxy all of them.
+    pub(crate) fn with_proxies(
+        self,
+        endpoints: &[NodeAddress],
+        is_required: bool,
+    ) -> Result<Self, Error> {
+        let endpoints = endpoints.iter().map(|address| self.dial_settings(address));
+        let proxies = Arc::new(ProxyEndpoints::new(
+            endpoints.collect::<Result<_, _>>()?,
+            is_required,
+        ));
+        Ok(Self { proxies, ..self })
+    }
+
     /// Restricts all channels, including existing ones, to the cluster that `server` belongs to.
     /// Only the first call has an effect.
     pub(crate) fn pin_cluster(&self, server: ServerIdentity) {
@@ -86,7 +102,9 @@ impl TransportSettings {
     /// Returns a gRPC channel to `address` that has its own connection, which is opened on first
     /// use.
     pub(crate) fn channel(&self, address: &NodeAddress) -> Result<AuthenticatedChannel, Error> {
-        Ok(self.channel_with_dialer(self.dialer(address)?, address))
+        Ok(self
+            .channel_with_dialer(self.dialer(address)?, address)
+            .authenticated())
     }
 
     /// Returns a channel to `address` that uses the connections of `dialer`.
@@ -94,16 +112,23 @@ impl TransportSettings {
         &self,
         dialer: Arc<Dialer>,
         address: &NodeAddress,
-    ) -> AuthenticatedChannel {
-        self.login.wrap_channel(VerifiedChannel {
+    ) -> VerifiedChannel {
+        VerifiedChannel {
             dialer,
             cluster: Arc::clone(&self.cluster),
             node: address.node.as_deref().unwrap_or_default().into(),
             login: self.login.clone(),
-        })
+            proxies: Arc::clone(&self.proxies),
+            proxy: Arc::default(),
+            route: None,
+        }
     }
 
     pub(crate) fn dialer(&self, address: &NodeAddress) -> Result<Arc<Dialer>, Error> {
+        Ok(Arc::new(Dialer::new(self.dial_settings(address)?, None)))
+    }
+
+    fn dial_settings(&self, address: &NodeAddress) -> Result<DialSettings, Error> {
         let addr = &address.addr;
         let endpoint = Endpoint::from_shared(format!("http://{addr}")).map_err(|reason| {
             Error::invalid(format!(
@@ -120,7 +145,7 @@ impl TransportSettings {
             reloader: Arc::clone(reloader),
             node: address.node.clone(),
         });
-        Ok(Arc::new(Dialer::new(endpoint, tls)))
+        Ok((endpoint, tls))
     }
 }
 

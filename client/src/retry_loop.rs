@@ -11,7 +11,7 @@ use wire::operation::Operation;
 use wire::outcome::Outcome;
 
 use crate::client::SharedClientState;
-use crate::error::{Error, ErrorKind};
+use crate::error::{Effect, Error, ErrorKind};
 use crate::failed_attempts::FailedAttempts;
 use crate::link::{OperationReply, payload_size};
 use crate::options::millis;
@@ -149,7 +149,25 @@ impl<'a> RetryLoop<'a> {
                 Ok(reply)
             }
             Err(error) if is_read_only => Err(error.without_effect()),
-            Err(error) => Err(error),
+            Err(error) => {
+                self.pin_uncertain_write(&error, node, &routes);
+                Err(error)
+            }
+        }
+    }
+
+    /// Keeps a proxied write in the zone that may have applied it. A fault of the load balancer makes all nodes of a
+    /// healthy zone fail at once, and another zone would apply the write again.
+    fn pin_uncertain_write(&mut self, error: &Error, node: &RouteNode, routes: &RoutingTable) {
+        if self.scope == RoutingScope::AnyZone
+            && error.effect() != Effect::None
+            && self.inner.is_proxied()
+        {
+            self.scope = if node.zone == routes.local_zone {
+                RoutingScope::AnyZoneIfSync
+            } else {
+                RoutingScope::Zone(node.zone.clone())
+            };
         }
     }
 
@@ -316,7 +334,18 @@ impl<'a> RetryLoop<'a> {
         let error = self
             .corruption_error
             .unwrap_or_else(|| self.failures.finish(error));
-        error.with_op_id(op_id)
+        let error = error.with_op_id(op_id);
+
+        // A load balancer may have chosen the zone, and a retry must go to the same one.
+        if op_id.is_none() || !self.inner.is_proxied() {
+            return error;
+        }
+        let zone = if let RoutingScope::Zone(zone) = self.scope {
+            zone
+        } else {
+            self.inner.routes().local_zone.clone()
+        };
+        error.with_metadata("sent_to_zone", zone)
     }
 }
 

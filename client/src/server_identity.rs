@@ -10,11 +10,12 @@ use meridian_proto::admin::v1::admin_client::AdminClient;
 use meridian_proto::admin::v1::{TopologyRequest, TopologyResponse};
 use meridian_proto::kv::v1::kv_client::KvClient;
 use meridian_proto::kv::v1::{HelloRequest, HelloResponse};
-use tonic::{Code, Status, transport};
+use tonic::{Code, Status};
 
 use crate::MESSAGE_SIZE_BYTES_MAX;
 use crate::error::Error;
 use crate::password_auth::LoginInterceptor;
+use crate::proxy_transport::NodeTransport;
 use crate::reason;
 
 /// The identity of a node and its cluster. An empty field is unknown and matches any value, so a
@@ -89,7 +90,7 @@ pub(crate) struct IdentityMismatch(String);
 
 /// Requests the identity of the server on a connection.
 pub(crate) async fn handshake(
-    channel: &transport::Channel,
+    channel: &NodeTransport,
     login: &LoginInterceptor,
 ) -> Result<HandshakeResult, Status> {
     let channel = login.wrap_channel(channel.clone());

@@ -14,20 +14,23 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use futures::future::{BoxFuture, poll_fn};
+use futures::future::BoxFuture;
 use futures::{StreamExt as _, stream};
 use http_body_util::{BodyStream, StreamBody};
 use meridian_tls::{Dialer as TlsDialer, connect_plain, connector, resolve};
 use tokio::sync::OnceCell;
 use tokio::time::timeout;
+use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::Service;
+use tonic::codegen::http::request::Parts;
 use tonic::codegen::http::{Request, Response};
 use tonic::transport::{self, Endpoint};
-use tonic::{ConnectError, Status};
 
 use crate::node_address::CONNECT_TIME_MAX;
-use crate::password_auth::LoginInterceptor;
+use crate::password_auth::{AuthenticatedChannel, LoginInterceptor};
+use crate::proxy_endpoints::{DialSettings, ProxyEndpoints, Route};
+use crate::proxy_transport::{NodeTransport, ProxyTarget, not_sent_status};
 use crate::server_identity::{HandshakeResult, ServerIdentity, handshake};
 
 /// Timeout for connecting and receiving the server's identity, which takes one more round trip than
@@ -43,19 +46,23 @@ const DIAGNOSTIC_CALLS: [&str; 2] = ["/admin.v1.Admin/Status", "/grpc.health.v1.
 /// connection, and no identity is checked while it is unset.
 pub(crate) type PinnedCluster = Arc<OnceLock<ServerIdentity>>;
 
+/// The body of a request, until a connection starts to send it.
+type UnsentBody = Arc<Mutex<Option<Body>>>;
+
 /// Opens connections to one node address on demand, and holds the open connection for reuse.
 #[derive(Debug)]
 pub(crate) struct Dialer {
     endpoint: Endpoint,
     /// The TLS settings, or `None` for plain text.
     tls: Option<TlsDialer>,
+    target: Option<ProxyTarget>,
     current: Mutex<Option<Arc<SingleUseChannel>>>,
 }
 
 /// A tonic channel that connects at most once.
 #[derive(Debug)]
 struct SingleUseChannel {
-    channel: transport::Channel,
+    channel: NodeTransport,
     /// Whether the connection has closed. It is set when tonic tries to reconnect.
     is_closed: Arc<AtomicBool>,
     /// Set once the host name has been resolved.
@@ -64,8 +71,9 @@ struct SingleUseChannel {
 }
 
 impl Dialer {
-    pub(crate) fn new(endpoint: Endpoint, tls: Option<TlsDialer>) -> Self {
+    pub(crate) fn new((endpoint, tls): DialSettings, target: Option<ProxyTarget>) -> Self {
         Self {
+            target,
             endpoint,
             tls,
             current: Mutex::default(),
@@ -101,7 +109,10 @@ impl Dialer {
             }),
         };
         SingleUseChannel {
-            channel,
+            channel: NodeTransport {
+                channel,
+                target: self.target.clone(),
+            },
             is_closed,
             is_resolved: OnceCell::new(),
             identity: OnceCell::new(),
@@ -171,7 +182,9 @@ impl SingleUseChannel {
             Ok(Err(incomplete)) => incomplete.map_err(|status| {
                 // A status without a source error is a response from the server. Return it
                 // unchanged to preserve its reason.
-                if std::error::Error::source(&status).is_some() {
+                let is_from_proxy =
+                    status.code() == tonic::Code::Unavailable && status.details().is_empty();
+                if is_from_proxy || std::error::Error::source(&status).is_some() {
                     not_sent_status(status)
                 } else {
                     status
@@ -191,42 +204,110 @@ pub(crate) struct VerifiedChannel {
     /// The name of the expected node, or empty if any node of the cluster is acceptable.
     pub(crate) node: Arc<str>,
     pub(crate) login: LoginInterceptor,
+    pub(crate) proxies: Arc<ProxyEndpoints>,
+    /// The connection to an endpoint through which the node has responded.
+    pub(crate) proxy: Arc<Mutex<Option<Arc<Dialer>>>>,
+    /// Overrides the client's route, for a probe.
+    pub(crate) route: Option<Route>,
 }
 
 impl VerifiedChannel {
     async fn send(self, request: Request<Body>) -> Result<Response<Body>, Status> {
         let (head, body) = request.into_parts();
         let unsent = Arc::new(Mutex::new(Some(body)));
-        let attempt = || Request::from_parts(head.clone(), lazy_body(&unsent));
-        let connection = self.dialer.connection();
-        let response = self.send_on(&connection, attempt()).await;
+        let route = self.route.unwrap_or_else(|| self.proxies.route());
+        match self.cluster.get().filter(|_| route == Route::Proxied) {
+            Some(cluster) => Box::pin(self.send_proxied(cluster, &head, &unsent)).await,
+            None => self.send_with(&self.dialer, &head, &unsent).await,
+        }
+    }
+
+    /// Sends a request through the first endpoint that reaches the node.
+    async fn send_proxied(
+        &self,
+        cluster: &ServerIdentity,
+        head: &Parts,
+        unsent: &UnsentBody,
+    ) -> Result<Response<Body>, Status> {
+        let known = lock(&self.proxy).clone();
+        if let Some(dialer) = known {
+            let response = self.send_with(&dialer, head, unsent).await;
+            if response.is_err() {
+                self.forget_proxy();
+            }
+            if response.is_ok() || lock(unsent).is_none() {
+                return response;
+            }
+        }
+
+        let target = ProxyTarget {
+            cluster_id: cluster.cluster_id.clone(),
+            node: self.node.to_string(),
+        };
+        let mut failure = not_sent_status(io::Error::other("the client has no endpoint"));
+        for (index, settings) in self.proxies.candidates() {
+            // If this endpoint hangs until the call is cancelled, the next call starts with another.
+            self.proxies.prefer(index + 1);
+            let dialer = Arc::clone(lock(&self.proxy).get_or_insert_with(|| {
+                Arc::new(Dialer::new(settings.clone(), Some(target.clone())))
+            }));
+            match self.send_with(&dialer, head, unsent).await {
+                Ok(response) => {
+                    self.proxies.prefer(index);
+                    return Ok(response);
+                }
+                Err(status) => failure = status,
+            }
+
+            self.forget_proxy();
+            if lock(unsent).is_none() {
+                break;
+            }
+        }
+        Err(failure)
+    }
+
+    /// Makes the next proxied call open a new connection, which a load balancer may give to another node.
+    pub(crate) fn forget_proxy(&self) {
+        *lock(&self.proxy) = None;
+    }
+
+    pub(crate) fn authenticated(&self) -> AuthenticatedChannel {
+        self.login.wrap_channel(self.clone())
+    }
+
+    async fn send_with(
+        &self,
+        dialer: &Dialer,
+        head: &Parts,
+        unsent: &UnsentBody,
+    ) -> Result<Response<Body>, Status> {
+        let attempt = || Request::from_parts(head.clone(), lazy_body(unsent));
+        let connection = dialer.connection();
+        let response = self.send_on(dialer, &connection, attempt()).await;
         // A closed idle connection is detected only when a request uses it. If the request's body
         // was never read, it is safe to resend on a new connection.
-        if response.is_err() && connection.is_closed() && lock(&unsent).is_some() {
-            return self.send_on(&self.dialer.connection(), attempt()).await;
+        if response.is_err() && connection.is_closed() && lock(unsent).is_some() {
+            return self.send_on(dialer, &dialer.connection(), attempt()).await;
         }
         response
     }
 
     async fn send_on(
         &self,
+        dialer: &Dialer,
         connection: &Arc<SingleUseChannel>,
         request: Request<Body>,
     ) -> Result<Response<Body>, Status> {
         let is_diagnostic = DIAGNOSTIC_CALLS.contains(&request.uri().path());
-        self.dialer.await_lookup(connection).await?;
-        self.verify(connection, is_diagnostic).await?;
-        let mut channel = connection.channel.clone();
-        let sent = async {
-            poll_fn(|context| channel.poll_ready(context)).await?;
-            channel.call(request).await
-        };
-        sent.await
-            .map_err(|error| Status::from_error(Box::new(error)))
+        dialer.await_lookup(connection).await?;
+        self.verify(dialer, connection, is_diagnostic).await?;
+        connection.channel.clone().send(request).await
     }
 
     async fn verify(
         &self,
+        dialer: &Dialer,
         connection: &Arc<SingleUseChannel>,
         is_diagnostic: bool,
     ) -> Result<(), Status> {
@@ -246,7 +327,7 @@ impl VerifiedChannel {
             ..cluster.clone()
         };
         if let Err(mismatch) = expected.check(&found) {
-            self.dialer.discard(connection);
+            dialer.discard(connection);
             return Err(not_sent_status(mismatch));
         }
         admission
@@ -269,14 +350,10 @@ impl Service<Request<Body>> for VerifiedChannel {
 
 /// Returns a request body that takes its content out of `unsent` when the transport first reads it.
 /// If `unsent` is still filled after a failure, the request was not sent and can be resent.
-fn lazy_body(unsent: &Arc<Mutex<Option<Body>>>) -> Body {
+fn lazy_body(unsent: &UnsentBody) -> Body {
     let unsent = Arc::clone(unsent);
     let body = stream::once(async move { lock(&unsent).take().unwrap_or_default() });
     Body::new(StreamBody::new(body.flat_map(BodyStream::new)))
-}
-
-fn not_sent_status(cause: impl std::error::Error + Send + Sync + 'static) -> Status {
-    Status::from_error(Box::new(ConnectError(Box::new(cause))))
 }
 
 fn connect_timeout_error() -> io::Error {

@@ -27,7 +27,8 @@ use crate::MESSAGE_SIZE_BYTES_MAX;
 use crate::error::Error;
 use crate::node_address::{NodeAddress, TransportSettings};
 use crate::password_auth::AuthenticatedChannel;
-use crate::verified_channel::Dialer;
+use crate::proxy_endpoints::Route;
+use crate::verified_channel::{Dialer, VerifiedChannel};
 use operate_stream::OperateStream;
 
 pub(crate) use operate_stream::payload_size;
@@ -80,8 +81,7 @@ struct LastOpenFailure {
 pub(crate) struct Link {
     address: NodeAddress,
     transport: TransportSettings,
-    dialer: Arc<Dialer>,
-    channel: AuthenticatedChannel,
+    channel: VerifiedChannel,
     stream: RwLock<Option<Arc<OperateStream>>>,
     opening: tokio::sync::Mutex<Option<LastOpenFailure>>,
     created_at: Instant,
@@ -104,7 +104,7 @@ impl Link {
     /// Returns a link to `address` that shares this link's connection. Both links must have the
     /// same host and port.
     pub(crate) fn share_connection(&self, address: &NodeAddress) -> Self {
-        Self::with_dialer(Arc::clone(&self.dialer), address, &self.transport)
+        Self::with_dialer(Arc::clone(&self.channel.dialer), address, &self.transport)
     }
 
     fn with_dialer(
@@ -115,8 +115,7 @@ impl Link {
         Self {
             address: address.clone(),
             transport: transport.clone(),
-            channel: transport.channel_with_dialer(Arc::clone(&dialer), address),
-            dialer,
+            channel: transport.channel_with_dialer(dialer, address),
             stream: RwLock::new(None),
             opening: tokio::sync::Mutex::new(None),
             created_at: Instant::now(),
@@ -126,7 +125,15 @@ impl Link {
     }
 
     pub(crate) fn channel(&self) -> AuthenticatedChannel {
-        self.channel.clone()
+        self.channel.authenticated()
+    }
+
+    pub(crate) fn channel_on(&self, route: Route) -> AuthenticatedChannel {
+        VerifiedChannel {
+            route: Some(route),
+            ..self.channel.clone()
+        }
+        .authenticated()
     }
 
     /// Returns a channel to the same node that uses a separate connection.
@@ -153,7 +160,10 @@ impl Link {
     /// Probes the node until a request ends without a timeout, or the link is dropped. An error ends
     /// the probing too, because a node that fails at once delays no request.
     async fn probe_until_answered(link: Weak<Self>) {
-        while let Some(channel) = link.upgrade().map(|link| link.channel()) {
+        while let Some(channel) = link.upgrade().map(|link| link.channel.clone()) {
+            // The fault may be that of the proxying node.
+            channel.forget_proxy();
+            let channel = channel.authenticated();
             let hello = async { KvClient::new(channel).hello(wire::HelloRequest {}).await };
             if timeout(PROBE_TIMEOUT, hello).await.is_ok() {
                 break;
@@ -199,10 +209,17 @@ impl Link {
                 "the gRPC stream to {} closed before the response arrived",
                 self.address.addr
             ))),
-            Err(_elapsed) => Err(Error::outcome_unknown(format!(
-                "request to {} timed out",
-                self.address.addr
-            ))),
+            Err(_elapsed) => {
+                // The proxying node may hang. Operations in flight keep their stream, and later ones open a new one.
+                if self.channel.proxies.route() == Route::Proxied {
+                    let mut current = self.stream.write().unwrap_or_else(PoisonError::into_inner);
+                    current.take_if(|current| Arc::ptr_eq(current, &stream));
+                }
+                Err(Error::outcome_unknown(format!(
+                    "request to {} timed out",
+                    self.address.addr
+                )))
+            }
         }
     }
 
@@ -268,7 +285,9 @@ pub(crate) fn status_to_error(addr: &str, status: &tonic::Status) -> Error {
     let mut handshake_errors =
         causes(status).filter_map(|cause| HandshakeError::from_io(cause.downcast_ref()?));
     let error = match handshake_errors.next() {
-        Some(handshake_error) if !handshake_error.is_transient() => error.into_permanent(),
+        Some(handshake_error) if !handshake_error.is_transient() => error
+            .into_permanent()
+            .with_metadata("tls", handshake_error.metric_label()),
         Some(_) | None => error,
     };
     error.with_metadata("addr", addr)

@@ -64,6 +64,8 @@ mod probes;
 #[cfg(test)]
 mod promotion;
 #[cfg(test)]
+mod proxied_calls;
+#[cfg(test)]
 mod quorum_recovery;
 #[cfg(test)]
 mod quotas;
