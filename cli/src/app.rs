@@ -5,7 +5,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use bytes::Bytes;
-use meridian_client::{Client, DEFAULT_KEYSPACE, ReadLevel, ReadOptions, SessionToken, TokenError};
+use meridian_client::{
+    Client, DEFAULT_KEYSPACE, OpId, ReadLevel, ReadOptions, SessionToken, TokenError,
+};
 
 use crate::args::{KeyArgs, RangeArgs};
 use crate::exit::Failure;
@@ -20,7 +22,7 @@ type ConnectionKey = (
     Vec<String>,
     Option<String>,
     Duration,
-    bool,
+    [bool; 2],
     CertificatePaths,
     Option<Login>,
 );
@@ -41,7 +43,7 @@ impl ClientCache {
             settings.endpoints.clone(),
             settings.zone.clone(),
             settings.timeout,
-            settings.forward,
+            [settings.forward, settings.via_endpoint],
             settings.tls.clone(),
             settings.login.clone(),
         );
@@ -98,6 +100,27 @@ impl<'a> App<'a> {
 
     pub(crate) async fn client(&mut self) -> Result<Client, Failure> {
         self.clients.client(&self.settings).await
+    }
+
+    /// Rejects `--op-id` if a load balancer has chosen the zone, because a second zone would apply the write again.
+    pub(crate) async fn check_retry(&mut self, op_id: Option<OpId>) -> Result<(), Failure> {
+        if op_id.is_none() || self.settings.zone.is_some() {
+            return Ok(());
+        }
+
+        let client = self.client().await?;
+        if client.is_via_endpoint()
+            && client
+                .admin()
+                .nodes()
+                .iter()
+                .any(|node| node.zone != client.zone())
+        {
+            return Err(Failure::usage(
+                "the endpoint may lead to another zone each time, so --op-id needs --zone with the zone of the first attempt; nothing was sent",
+            ));
+        }
+        Ok(())
     }
 
     /// Returns the options for a read at `level`, including the session token if there is one.
@@ -244,6 +267,7 @@ mod tests {
             timeout: Duration::from_secs(1),
             session: Some(session.to_owned()),
             forward: false,
+            via_endpoint: false,
             tls: CertificatePaths::default(),
             login: None,
         }

@@ -11,6 +11,7 @@ use crate::output_streams::OutputStreams;
 const NOT_IN_PROFILE: &[&str] = &[
     "--session",
     "--forward",
+    "--via-endpoint",
     "--user",
     "--password-file",
     "--profile",
@@ -57,6 +58,7 @@ fn given_flags(global: &GlobalArgs) -> Vec<&'static str> {
         ("--json", global.json),
         ("--session", global.session.is_some()),
         ("--forward", global.forward),
+        ("--via-endpoint", global.via_endpoint),
         ("--cert", global.cert.is_some()),
         ("--ca", global.ca.is_some()),
         ("--user", global.user.is_some()),

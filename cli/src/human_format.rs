@@ -276,6 +276,12 @@ pub(crate) fn error(error: &Error) -> String {
     };
     let mut line = format!("{} ({}, {effect})", error.message(), error.reason());
     if let (Effect::Applied | Effect::Unknown, Some(op_id)) = (error.effect(), error.op_id()) {
+        line.extend(
+            error
+                .metadata()
+                .get("sent_to_zone")
+                .map(|zone| format!("; sent to zone {zone}")),
+        );
         line.extend(["; op id ".to_owned(), op_id.to_string()]);
     }
     line

@@ -226,6 +226,7 @@ mod tests {
             password_file: Some("/password".into()),
             session: Some("session".to_owned()),
             forward: true,
+            via_endpoint: true,
             json: true,
             profile: Some("home".to_owned()),
         }

@@ -46,6 +46,7 @@ pub(crate) struct ConnectionSettings {
     pub(crate) session: Option<String>,
     /// Whether requests that need a keyspace's home zone are forwarded there from another zone.
     pub(crate) forward: bool,
+    pub(crate) via_endpoint: bool,
     pub(crate) tls: CertificatePaths,
     pub(crate) login: Option<Login>,
 }
@@ -149,6 +150,7 @@ impl ConnectionSettings {
             timeout: global.timeout.unwrap_or(timeout),
             session: global.session.clone(),
             forward: global.forward,
+            via_endpoint: global.via_endpoint,
             login: read_login(
                 global.user.clone().or_else(|| environment("KV_USER")),
                 file(&global.password_file, "KV_PASSWORD_FILE", None),
@@ -188,6 +190,9 @@ impl ConnectionSettings {
         let mut builder = Client::builder()
             .endpoints(self.endpoints.clone())
             .timeout(self.timeout);
+        if self.via_endpoint {
+            builder = builder.via_endpoint();
+        }
         if let Some(ca) = &self.tls.ca {
             builder = builder.ca(ca);
         }
@@ -217,6 +222,7 @@ impl ConnectionSettings {
             timeout: global.timeout.unwrap_or(self.timeout),
             session: global.session.clone().or_else(|| self.session.clone()),
             forward: global.forward || self.forward,
+            via_endpoint: global.via_endpoint || self.via_endpoint,
             tls: CertificatePaths {
                 ca: global.ca.clone().or_else(|| self.tls.ca.clone()),
                 cert: global.cert.clone().or_else(|| self.tls.cert.clone()),

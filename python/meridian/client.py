@@ -457,6 +457,7 @@ def connect(
     timeout: Time = 5,
     stay_in_zone: bool = False,
     forward: bool = False,
+    via_endpoint: bool = False,
     cert: Optional[File] = None,
     ca: Optional[File] = None,
     user: Optional[str] = None,
@@ -471,6 +472,7 @@ def connect(
     timeout: of every call, retries included; of this one, too.
     stay_in_zone: never asks another zone.
     forward: where a zone only mirrors a keyspace, its nodes forward what is for the home zone.
+    via_endpoint: sends all calls through the endpoints, such as a load balancer.
     cert, ca: a certificate of one's own, and that of the CA, to speak TLS.
     user, password: in whose name calls are made. Nodes take a password by TLS, or on their own machine.
     """
@@ -481,6 +483,7 @@ def connect(
         timeout=timeout,
         stay_in_zone=stay_in_zone,
         forward=forward,
+        via_endpoint=via_endpoint,
         cert=cert,
         ca=ca,
         login=options.login(user, password),

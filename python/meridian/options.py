@@ -130,6 +130,7 @@ class Settings(NamedTuple):
     cert: Optional[str]
     ca: Optional[str]
     login: Optional[Tuple[str, str]]
+    via_endpoint: bool = False
 
     def __repr__(self) -> str:
         return f"Settings({', '.join(self.endpoints)})"
@@ -152,6 +153,7 @@ def settings(
     timeout: Time,
     stay_in_zone: bool,
     forward: bool,
+    via_endpoint: bool,
     cert: Optional[File],
     ca: Optional[File],
     login: Optional[Tuple[str, str]],
@@ -164,6 +166,7 @@ def settings(
         timeout_ms=millis(timeout, "a timeout"),
         stay_in_zone=bool(stay_in_zone),
         forward=bool(forward),
+        via_endpoint=bool(via_endpoint),
         cert=None if cert is None else os.fspath(cert),
         ca=None if ca is None else os.fspath(ca),
         login=login,

@@ -20,6 +20,7 @@ pub(crate) struct ConnectionSettings {
     timeout_ms: u64,
     stay_in_zone: bool,
     forward: bool,
+    via_endpoint: bool,
     cert: Option<PathBuf>,
     ca: Option<PathBuf>,
     login: Option<(String, String)>,
@@ -76,6 +77,9 @@ impl ConnectionSettings {
         }
         if self.stay_in_zone {
             builder = builder.stay_in_zone();
+        }
+        if self.via_endpoint {
+            builder = builder.via_endpoint();
         }
         if self.forward {
             builder = builder.forward();

@@ -141,6 +141,9 @@ pub(crate) struct GlobalArgs {
     /// If this zone only has a read-only mirror of the keyspace, forward requests to the keyspace's home zone
     #[arg(long, global = true)]
     pub(crate) forward: bool,
+    /// Send all requests through the endpoints, such as a load balancer, instead of to each node's address
+    #[arg(long, global = true)]
+    pub(crate) via_endpoint: bool,
     /// Connect over TLS with this client certificate. Its key (NAME.key) must be in the same directory [env: KV_CERT]
     #[arg(long, global = true, value_name = "FILE")]
     pub(crate) cert: Option<PathBuf>,

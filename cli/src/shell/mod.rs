@@ -371,6 +371,7 @@ mod tests {
             timeout: Duration::from_millis(500),
             session: None,
             forward: false,
+            via_endpoint: false,
             tls: crate::settings::CertificatePaths::default(),
             login: None,
         };

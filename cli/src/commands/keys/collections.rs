@@ -232,6 +232,7 @@ async fn run_write(
         session: session.token.clone(),
         ..WriteOptions::default()
     };
+    app.check_retry(options.op_id).await?;
     let operation = Operation::from(op.clone()).waiting(wait.unwrap_or_default());
     let client = app.client().await?;
     let outcome = Box::pin(client.run(

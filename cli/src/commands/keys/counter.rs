@@ -25,6 +25,7 @@ pub(crate) async fn run(app: &mut App<'_>, command: CounterCommand) -> CommandRe
                 session: session.token.clone(),
                 ..WriteOptions::default()
             };
+            app.check_retry(options.op_id).await?;
             let added = app.client().await?.add(key.bytes()?, by, &options).await?;
             session.save_token(&added.written.session)?;
             let mut as_json = json::written(&added.written);

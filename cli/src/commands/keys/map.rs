@@ -98,6 +98,7 @@ async fn write_fields(
         session: session.token.clone(),
         ..WriteOptions::default()
     };
+    app.check_retry(options.op_id).await?;
     let changed = app
         .client()
         .await?

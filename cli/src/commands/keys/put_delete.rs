@@ -21,6 +21,7 @@ pub(crate) async fn put(app: &mut App<'_>, args: PutArgs) -> CommandResult {
     let value = read_value(&args).await?;
     let session = CommandSession::from_settings(&app.settings)?;
     let mut options = write_options(&args.write, &session);
+    app.check_retry(options.op_id).await?;
     options.ttl = args.ttl;
     options.lease = args.lease;
     let written = app.client().await?.put(key, value, &options).await?;
@@ -34,6 +35,7 @@ pub(crate) async fn delete(app: &mut App<'_>, args: DeleteArgs) -> CommandResult
     let key = parse_key(key, args.key_base64)?;
     let session = CommandSession::from_settings(&app.settings)?;
     let options = write_options(&args.write, &session);
+    app.check_retry(options.op_id).await?;
     let written = app.client().await?.delete(key, &options).await?;
     print_receipt(app, &written, &session)
 }

@@ -28,6 +28,7 @@ pub(super) async fn run(app: &mut App<'_>, args: &TxnArgs, text: &str) -> Comman
     if let Some(op_id) = args.op_id {
         transaction = transaction.op_id(op_id);
     }
+    app.check_retry(args.op_id).await?;
     let client = app.client().await?;
     let outcome = Box::pin(client.transact(transaction)).await?;
     output::print_outcome(app.out, &outcome)?;
