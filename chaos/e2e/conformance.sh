@@ -9,6 +9,8 @@ export PATH="${1:?$usage}:$PATH"
 wheels=("${2:?$usage}"/meridian-*.whl)
 shift 2
 
+deploy/prerequisites.sh haproxy
+PATH=$PATH:/usr/sbin
 venv=$(python/venv.sh conformance 'redis>=6,<8')
 package=$(mktemp -d)
 trap 'rm -rf "$package"' EXIT

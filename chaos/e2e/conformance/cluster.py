@@ -11,7 +11,9 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
-CLIENT_PORT, PEER_PORT, METRICS_PORT, REDIS_PORT, CONSOLE_PORT = range(7400, 7405)
+from balancer import start_balancer
+
+CLIENT_PORT, PEER_PORT, METRICS_PORT, REDIS_PORT, CONSOLE_PORT, BACKEND_PORT, BALANCER_PORT = PORTS = range(7400, 7407)
 
 
 @dataclass(frozen=True)
@@ -21,6 +23,8 @@ class Topology:
     nodes_per_zone: int
     # The name of a further zone, which is a witness with one node.
     witness: str | None = None
+    # The mode of a load balancer. The nodes then do not listen on the addresses that they advertise to clients.
+    balancer: str | None = None
 
 
 @dataclass
@@ -53,7 +57,7 @@ def free_subnet(hosts: int) -> str:
         subnet = f"127.{random.randrange(20, 220)}.{random.randrange(1, 250)}"
         try:
             for host in range(1, hosts + 1):
-                for port in (CLIENT_PORT, PEER_PORT, METRICS_PORT, REDIS_PORT, CONSOLE_PORT):
+                for port in PORTS:
                     socket.create_server((f"{subnet}.{host}", port)).close()
         except OSError:
             continue
@@ -67,6 +71,7 @@ class Cluster:
         self.directory = directory
         self.redis_databases = redis_databases
         self.settings = settings
+        self.balancer: subprocess.Popen | None = None
         zones = [zone for zone in topology.zones for _ in range(topology.nodes_per_zone)]
         zones += [topology.witness] if topology.witness else []
         subnet = free_subnet(len(zones))
@@ -83,10 +88,12 @@ class Cluster:
             lines += [f'addr = "{node.host}:{CLIENT_PORT}"', f'peer_addr = "{node.host}:{PEER_PORT}"']
             lines += [f'metrics_addr = "{node.host}:{METRICS_PORT}"']
         (self.directory / "cluster.toml").write_text("\n".join(lines))
-        (self.directory / "node.toml").write_text(f"redis_databases = {self.redis_databases}\n{self.settings}")
         try:
             for node in self.nodes:
                 self.start(node)
+            if mode := self.topology.balancer:
+                backends = [f"{node.host}:{BACKEND_PORT}" for node in self.nodes]
+                self.balancer = start_balancer(mode, self.endpoints("")[0], backends, METRICS_PORT, self.directory)
             self.wait_until_healthy()
         except BaseException:
             self.__exit__()
@@ -94,13 +101,19 @@ class Cluster:
         return self
 
     def __exit__(self, *_: object) -> None:
+        if self.balancer:
+            self.balancer.kill()
+            self.balancer.wait()
         for node in self.nodes:
             if node.process:
                 self.kill(node)
 
     def start(self, node: Node) -> None:
+        listen = f'listen = "{node.host}:{BACKEND_PORT}"' if self.topology.balancer else ""
+        (self.directory / f"{node.name}.toml").write_text(f"{listen}\nredis_databases = {self.redis_databases}\n{self.settings}")
+
         # Two cores per node, so that requests also cross cores.
-        command = ["kv-node", "--config", "node.toml", "--cluster", "cluster.toml", "--core-threads", "2"]
+        command = ["kv-node", "--config", f"{node.name}.toml", "--cluster", "cluster.toml", "--core-threads", "2"]
         command += ["--node", node.name, "--data", node.name]
         command += ["--redis-addr", f"{node.host}:{REDIS_PORT}", "--console-addr", f"{node.host}:{CONSOLE_PORT}"]
         with open(self.directory / f"{node.name}.log", "a") as log:
@@ -130,12 +143,15 @@ class Cluster:
         return [node for node in self.nodes if node.zone == zone and node.is_up]
 
     def endpoints(self, zone: str) -> list[str]:
+        if self.topology.balancer:
+            return [f"{self.nodes[0].host}:{BALANCER_PORT}"]
         return [f"{node.host}:{CLIENT_PORT}" for node in self.live_nodes(zone)]
 
     def try_kv(self, *arguments: str, endpoint: str | None = None) -> subprocess.CompletedProcess:
         """Runs kv through the first zone, or through one node."""
         endpoints = endpoint or ",".join(self.endpoints(self.topology.zones[0]))
-        command = ["kv", "--endpoints", endpoints, *arguments]
+        zone = ["--zone", self.topology.zones[0]] if self.topology.balancer and arguments[0] == "console" else []
+        command = ["kv", "--endpoints", endpoints, *zone, *arguments]
         return subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=90)
 
     def kv(self, *arguments: str, endpoint: str | None = None) -> str:

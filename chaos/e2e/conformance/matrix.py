@@ -24,6 +24,8 @@ TOPOLOGIES = {
     "3x3": Topology("three zones of three nodes", ("us-east", "eu-west", "ap-south"), 3),
     "1x5": Topology("one zone of five nodes", ("us-east",), 5),
     "2x3+witness": Topology("two zones of three nodes and a witness", ("us-east", "eu-west"), 3, "tiebreak"),
+    "3x3+tcp": Topology("three zones behind HAProxy in TCP mode", ("us-east", "eu-west", "ap-south"), 3, balancer="tcp"),
+    "3x3+http2": Topology("three zones behind HAProxy in HTTP/2 mode", ("us-east", "eu-west", "ap-south"), 3, balancer="http2"),
 }
 # The conditions that need a third zone or a witness.
 WAN_CONDITIONS = ("link-cut", "one-way-cut", "long-round-trip")
