@@ -1,10 +1,22 @@
 # Prometheus alerting rules for Meridian. The `todo` annotation of each alert gives the next step. The durations assume a scrape
-# interval of 15 s.
+# interval of 15 s. The optional target labels `cluster` and `namespace` keep clusters apart.
 groups:
   - name: meridian
     rules:
+      # Like `up`, but 0 for a node whose target has vanished from service discovery. That lasts while other nodes list it as a
+      # member, so a removed node does not count. If no node is left to say so, it lasts for a day.
+      - record: meridian:node_up
+        expr: |
+          up{job="meridian"} or on (cluster, namespace, node)
+            0 * max by (cluster, namespace, job, zone, node) (
+                last_over_time(meridian:node_up[1h]) and on (cluster, namespace, node)
+                  label_replace(max by (cluster, namespace, of_node) (meridian_silence_seconds), "node", "$1", "of_node", "(.+)")
+              or
+                last_over_time(up{job="meridian"}[1d]) unless on (cluster, namespace) up{job="meridian"} == 1
+            )
+
       - alert: MeridianZoneLost
-        expr: max by (zone) (up{job="meridian"}) == 0
+        expr: max by (cluster, namespace, zone) (meridian:node_up) == 0
         for: 30s
         labels: { severity: page }
         annotations:
@@ -12,7 +24,7 @@ groups:
           todo: "Check the zone's network and machines. The other zones keep serving. If the zone is permanently lost, follow docs/operations/disaster-recovery.md to replace its nodes or to remove it with `kv zone retire {{ $labels.zone }}`."
 
       - alert: MeridianNodeDown
-        expr: up{job="meridian"} == 0
+        expr: meridian:node_up == 0
         for: 2m
         labels: { severity: ticket }
         annotations:
@@ -20,7 +32,7 @@ groups:
           todo: "Check the node's log (`journalctl -u meridian`) for the reason, and restart the node. It catches up automatically."
 
       - alert: MeridianNoQuorum
-        expr: max by (zone, node) (meridian_shards_refusing) > 0
+        expr: max by (cluster, namespace, zone, node) (meridian_shards_refusing) > 0
         for: 30s
         labels: { severity: page }
         annotations:
@@ -28,7 +40,7 @@ groups:
           todo: "Run `kv status` to see the reason. Usually the shards have lost their quorum because too few nodes of a zone are running or too few zones are reachable."
 
       - alert: MeridianCopiesMissing
-        expr: sum(meridian_copies_missing) > 0
+        expr: sum by (cluster, namespace) (meridian_copies_missing) > 0
         for: 5m
         labels: { severity: ticket }
         annotations:
@@ -36,7 +48,7 @@ groups:
           todo: "Do not stop another node until `kv node settle` has finished, because one more lost disk could destroy the last replica of a shard. `kv node list` shows which nodes are missing replicas."
 
       - alert: MeridianNodeDead
-        expr: max(meridian_dead_nodes) > 0
+        expr: max by (cluster, namespace) (meridian_dead_nodes) > 0
         for: 1m
         labels: { severity: ticket }
         annotations:
@@ -44,7 +56,7 @@ groups:
           todo: "`kv status` names the nodes and shows the progress of their replacement. Start each node again, or drain and remove it."
 
       - alert: MeridianReplacementBlocked
-        expr: max(meridian_unreplaceable_replicas) > 0
+        expr: max by (cluster, namespace) (meridian_unreplaceable_replicas) > 0
         for: 1m
         labels: { severity: page }
         annotations:
@@ -52,7 +64,7 @@ groups:
           todo: "Run `kv status` to see the reason. Start the dead node, or add a node to its zone."
 
       - alert: MeridianWitnessLogFilling
-        expr: max(meridian_witness_log_ratio) > 0.5
+        expr: max by (cluster, namespace) (meridian_witness_log_ratio) > 0.5
         for: 1m
         labels: { severity: page }
         annotations:
@@ -60,7 +72,7 @@ groups:
           todo: "Bring the missing site back, or raise `bounds.witness_log_bytes`. When the log is full, the shard rejects writes or degrades."
 
       - alert: MeridianCatchUpNotGaining
-        expr: max by (to, keyspace) (avg_over_time(meridian_catch_up_not_gaining[2m])) > 0.5
+        expr: max by (cluster, namespace, to, keyspace) (avg_over_time(meridian_catch_up_not_gaining[2m])) > 0.5
         for: 3m
         labels: { severity: page }
         annotations:
@@ -68,7 +80,7 @@ groups:
           todo: "Run `kv status` to see the rate. Lower the write rate, or check the link and the disk of the receiver."
 
       - alert: MeridianLag
-        expr: max by (zone, to, keyspace) (meridian_lag_seconds) > 30
+        expr: max by (cluster, namespace, zone, to, keyspace) (meridian_lag_seconds) > 30
         for: 1m
         labels: { severity: ticket }
         annotations:
@@ -76,7 +88,7 @@ groups:
           todo: "Check the network between the two zones, and run `kv lag` to see the backlog. No data is lost unless {{ $labels.zone }} is lost before replication catches up."
 
       - alert: MeridianLagNotTold
-        expr: max by (zone, to, keyspace) (meridian_lag_untold_shards) > 0
+        expr: max by (cluster, namespace, zone, to, keyspace) (meridian_lag_untold_shards) > 0
         for: 1m
         labels: { severity: ticket }
         annotations:
@@ -84,7 +96,7 @@ groups:
           todo: "Check the network between the two zones. `kv lag` shows an upper bound for the backlog."
 
       - alert: MeridianMirrorStale
-        expr: max by (zone, keyspace) (meridian_mirror_stale_seconds) > 0
+        expr: max by (cluster, namespace, zone, keyspace) (meridian_mirror_stale_seconds) > 0
         for: 1m
         labels: { severity: ticket }
         annotations:
@@ -92,7 +104,7 @@ groups:
           todo: "Run `kv status` to find unreachable nodes or zones, and `kv mirror status {{ $labels.keyspace }}` to see whether a transfer is in progress."
 
       - alert: MeridianCoresSilent
-        expr: max by (zone, node) (meridian_cores_silent_seconds) > 30
+        expr: max by (cluster, namespace, zone, node) (meridian_cores_silent_seconds) > 30
         for: 1m
         labels: { severity: ticket }
         annotations:
@@ -100,7 +112,7 @@ groups:
           todo: "Check the node's disk and log. Its shard and replication metrics are stale until the threads respond."
 
       - alert: MeridianCutOff
-        expr: min by (zone, of_zone) (meridian_silence_seconds) > 0
+        expr: min by (cluster, namespace, zone, of_zone) (meridian_silence_seconds) > 0
         for: 1m
         labels: { severity: ticket }
         annotations:
@@ -112,12 +124,12 @@ groups:
       # a node whose cores are stalled, because that node repeats the last age that it knew.
       - record: meridian:last_backup_timestamp_seconds
         expr: |
-          max by (keyspace) (
-              timestamp(meridian_backup_age_seconds) - meridian_backup_age_seconds unless on (zone, node) meridian_cores_silent_seconds > 0
+          max by (cluster, namespace, keyspace) (
+              timestamp(meridian_backup_age_seconds) - meridian_backup_age_seconds unless on (cluster, namespace, zone, node) meridian_cores_silent_seconds > 0
             or
-              last_over_time(meridian:last_backup_timestamp_seconds[1d]) and on (keyspace) meridian_keyspace_shards
+              last_over_time(meridian:last_backup_timestamp_seconds[1d]) and on (cluster, namespace, keyspace) meridian_keyspace_shards
             or
-              last_over_time(meridian:last_backup_timestamp_seconds[1d]) and on () (up{job="meridian"} == 0) unless on () meridian_keyspace_shards
+              last_over_time(meridian:last_backup_timestamp_seconds[1d]) and on (cluster, namespace) (meridian:node_up == 0) unless on (cluster, namespace) meridian_keyspace_shards
           )
 
       - alert: MeridianBackupOld
@@ -182,7 +194,7 @@ groups:
           todo: "List the keys with `kv conflicts`, and resolve each with `kv resolve KEY`."
 
       - alert: MeridianClocksDiffer
-        expr: max by (of_node) (abs(meridian_clock_ahead_seconds)) > 1
+        expr: max by (cluster, namespace, of_node) (abs(meridian_clock_ahead_seconds)) > 1
         for: 1m
         labels: { severity: ticket }
         annotations:
@@ -193,11 +205,11 @@ groups:
         expr: 0 < meridian_certificate_ends_timestamp_seconds < time() + 14 * 86400
         labels: { severity: ticket }
         annotations:
-          summary: "The TLS certificate of node {{ $labels.node }} expires in less than 14 days"
+          summary: "The TLS certificate of node {{ $labels.node }}, or one of its CAs, expires in less than 14 days"
           todo: "Run `kv certs node {{ $labels.node }}` and replace the node's certificate and key with the new files. The node reloads them without a restart."
 
       - alert: MeridianLatencyHigh
-        expr: histogram_quantile(0.99, sum by (keyspace, le) (rate(meridian_keyspace_latency_seconds_bucket{kind=~"get|put|delete|add|fields|transact"}[5m]))) > 1
+        expr: histogram_quantile(0.99, sum by (cluster, namespace, keyspace, le) (rate(meridian_keyspace_latency_seconds_bucket{kind=~"get|put|delete|add|fields|transact"}[5m]))) > 1
         for: 10m
         labels: { severity: ticket }
         annotations:
@@ -205,7 +217,7 @@ groups:
           todo: "Run `kv status`, then `kv slowlog -k {{ $labels.keyspace }}`."
 
       - alert: MeridianErrorRateHigh
-        expr: sum by (keyspace) (rate(meridian_keyspace_errors_total{class="unavailable"}[5m])) / sum by (keyspace) (rate(meridian_keyspace_latency_seconds_count[5m])) > 0.05
+        expr: sum by (cluster, namespace, keyspace) (rate(meridian_keyspace_errors_total{class="unavailable"}[5m])) / sum by (cluster, namespace, keyspace) (rate(meridian_keyspace_latency_seconds_count[5m])) > 0.05
         for: 10m
         labels: { severity: page }
         annotations:
@@ -213,7 +225,7 @@ groups:
           todo: "Run `kv status`, then `kv top`."
 
       - alert: MeridianQuotaNearlyReached
-        expr: max by (keyspace) (meridian_keyspace_quota_ratio) > 0.9
+        expr: max by (cluster, namespace, keyspace) (meridian_keyspace_quota_ratio) > 0.9
         for: 1m
         labels: { severity: ticket }
         annotations:
@@ -221,7 +233,7 @@ groups:
           todo: "Delete keys, or run `kv keyspace alter {{ $labels.keyspace }} --max-size SIZE`."
 
       - alert: MeridianUserRateLimited
-        expr: sum by (user) (rate(meridian_rate_limited_total[1m])) > 0
+        expr: sum by (cluster, namespace, user) (rate(meridian_rate_limited_total[1m])) > 0
         for: 5m
         labels: { severity: ticket }
         annotations:

@@ -273,3 +273,68 @@ tests:
             exp_annotations:
               summary: "User batch keeps exceeding the rate limit"
               todo: "Find the client with `kv top`, or run `kv user limit batch RATE`."
+
+  - name: the target of n2 vanishes, while another cluster has a zone and a node of the same names
+    interval: 1m
+    input_series:
+      - series: 'up{job="meridian", cluster="shop", zone="a", node="n1", instance="n1"}'
+        values: "1x130"
+      - series: 'up{job="meridian", cluster="shop", zone="b", node="n2", instance="n2"}'
+        values: "1 1 stale"
+      - series: 'meridian_silence_seconds{cluster="shop", zone="a", node="n1", of_zone="b", of_node="n2"}'
+        values: "0+60x130"
+      - series: 'up{job="meridian", cluster="test", zone="b", node="n2", instance="n2"}'
+        values: "1x130"
+    alert_rule_test:
+      - eval_time: 2h
+        alertname: MeridianZoneLost
+        exp_alerts:
+          - exp_labels: { severity: page, cluster: shop, zone: b }
+            exp_annotations:
+              summary: "All nodes in zone b are down or unreachable from Prometheus"
+              todo: "Check the zone's network and machines. The other zones keep serving. If the zone is permanently lost, follow docs/operations/disaster-recovery.md to replace its nodes or to remove it with `kv zone retire b`."
+      - eval_time: 2h
+        alertname: MeridianNodeDown
+        exp_alerts:
+          - exp_labels: { severity: ticket, job: meridian, cluster: shop, zone: b, node: n2 }
+            exp_annotations:
+              summary: "Node n2 in zone b is down or unreachable from Prometheus"
+              todo: "Check the node's log (`journalctl -u meridian`) for the reason, and restart the node. It catches up automatically."
+
+  - name: all targets of one cluster vanish
+    interval: 1m
+    input_series:
+      - series: 'up{job="meridian", cluster="shop", zone="b", node="n2", instance="n2"}'
+        values: "1 1 stale"
+      - series: 'up{job="meridian", cluster="test", zone="b", node="n2", instance="n2"}'
+        values: "1x10"
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: MeridianZoneLost
+        exp_alerts:
+          - exp_labels: { severity: page, cluster: shop, zone: b }
+            exp_annotations:
+              summary: "All nodes in zone b are down or unreachable from Prometheus"
+              todo: "Check the zone's network and machines. The other zones keep serving. If the zone is permanently lost, follow docs/operations/disaster-recovery.md to replace its nodes or to remove it with `kv zone retire b`."
+      - eval_time: 10m
+        alertname: MeridianNodeDown
+        exp_alerts:
+          - exp_labels: { severity: ticket, job: meridian, cluster: shop, zone: b, node: n2 }
+            exp_annotations:
+              summary: "Node n2 in zone b is down or unreachable from Prometheus"
+              todo: "Check the node's log (`journalctl -u meridian`) for the reason, and restart the node. It catches up automatically."
+
+  - name: n2 is removed from the cluster, and n1 returns at another address
+    interval: 1m
+    input_series:
+      - series: 'up{job="meridian", cluster="shop", zone="a", node="n1", instance="n1"}'
+        values: "1 1 1 1 stale"
+      - series: 'up{job="meridian", cluster="shop", zone="a", node="n1", instance="n1-new"}'
+        values: "_x4 1x10"
+      - series: 'up{job="meridian", cluster="shop", zone="b", node="n2", instance="n2"}'
+        values: "1 1 stale"
+      - series: 'meridian_silence_seconds{cluster="shop", zone="a", node="n1", of_zone="b", of_node="n2"}'
+        values: "0 0 stale"
+    alert_rule_test:
+      - { eval_time: 10m, alertname: MeridianZoneLost, exp_alerts: [] }
+      - { eval_time: 10m, alertname: MeridianNodeDown, exp_alerts: [] }

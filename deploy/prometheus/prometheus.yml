@@ -1,5 +1,5 @@
-# Example Prometheus configuration for a Meridian cluster. Copy it and list your own nodes. Give every target the labels `zone`
-# and `node`, because the rules in alerts.yml use them.
+# Example Prometheus configuration for a Meridian cluster. Copy it and list your own nodes. Give every target the labels `cluster`,
+# `zone` and `node`, because the rules in alerts.yml use them.
 global:
   scrape_interval: 15s
   evaluation_interval: 15s
@@ -18,8 +18,8 @@ scrape_configs:
       key_file: certs/prometheus.key
     static_configs:
       - targets: ["n1.example:7402"]
-        labels: { zone: us-east, node: n1 }
+        labels: { cluster: demo, zone: us-east, node: n1 }
       - targets: ["n2.example:7402"]
-        labels: { zone: eu-west, node: n2 }
+        labels: { cluster: demo, zone: eu-west, node: n2 }
       - targets: ["n3.example:7402"]
-        labels: { zone: ap-south, node: n3 }
+        labels: { cluster: demo, zone: ap-south, node: n3 }
