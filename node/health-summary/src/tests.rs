@@ -567,7 +567,7 @@ fn keyspace_at_its_quota_is_named_once() {
 #[test]
 fn rejected_certificate_is_named_instead_of_a_lost_zone_unless_only_one_node_objects() {
     let reject_a1 = |status: &mut pb::StatusResponse| {
-        status.peers[0].certificate_problem = "has expired".into()
+        status.peers[0].certificate_problem = "has expired".into();
     };
     let silent = || {
         ClusterStatuses::healthy()

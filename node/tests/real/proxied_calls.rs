@@ -12,6 +12,8 @@ use tower::ServiceExt as _;
 
 use crate::certs::{TestCa, connect};
 use crate::cluster::{Cluster, TIMEOUT, eventually};
+use crate::grants::create_alice;
+use crate::quotas::PASSWORD;
 
 /// Starts a round-robin TCP balancer that cuts each connection after `lifetime`.
 async fn balancer(cluster: &Cluster, port: u16, lifetime: Duration) -> ClientBuilder {
@@ -167,4 +169,46 @@ async fn call_with_a_wrong_target_is_refused_and_a_clients_own_claim_of_identity
         });
         rejected.await.unwrap();
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn login_has_its_roles_on_every_node_and_ends_with_its_password() {
+    let cluster = Cluster::start(&[1, 1], &[]);
+    create_alice(&cluster, &["reader"], PASSWORD).await;
+    let builder = Client::builder()
+        .endpoints([format!("{}:7400", cluster.nodes[0].ip)])
+        .via_endpoint()
+        .zone("b")
+        .stay_in_zone();
+    let alice = builder
+        .clone()
+        .user("alice", PASSWORD)
+        .connect()
+        .await
+        .unwrap();
+    let read = async || {
+        alice
+            .get("k", &meridian_client::ReadOptions::default())
+            .await
+    };
+
+    eventually(async || read().await).await.unwrap();
+    let denied = alice
+        .put("k", "v", &WriteOptions::default())
+        .await
+        .unwrap_err();
+    assert_eq!(denied.reason(), "PERMISSION_DENIED");
+
+    let change = pb::UserPasswordRequest {
+        user: "alice".to_owned(),
+        password: "another-long-password".to_owned(),
+    };
+    builder.connect().await.unwrap().admin().nodes()[0]
+        .user_password(change)
+        .await
+        .unwrap();
+    let ended = eventually(async || read().await.err().ok_or("still served"))
+        .await
+        .unwrap();
+    assert!(ended.message().contains("no longer valid"), "{ended}");
 }
