@@ -12,6 +12,7 @@ mod errors;
 mod location;
 mod open;
 mod s3_client;
+mod s3_credentials;
 mod s3_transport;
 #[cfg(test)]
 mod tests;

@@ -1,32 +1,19 @@
 //! Configures the client of an S3-compatible bucket from environment variables.
-//!
-//! Invariant: credentials come only from the environment, and no store is created without them.
-//! Otherwise, `object_store` would query the instance metadata service of the machine that it runs
-//! on.
 
 use std::sync::Arc;
 
-use object_store::aws::{AmazonS3Builder, AwsCredential, Checksum};
+use object_store::aws::{AmazonS3Builder, Checksum};
 use object_store::prefix::PrefixStore;
-use object_store::{ClientOptions, ObjectStore, RetryConfig, StaticCredentialProvider};
+use object_store::{ClientOptions, ObjectStore, RetryConfig};
 
 use super::RetryPolicy;
 use super::addressing::{BucketEndpoint, VIRTUAL_HOSTED, parse_setting};
+use super::s3_credentials::builder_with_credentials;
 use super::s3_transport::S3Transport;
 use crate::exit::Failure;
 
 /// The region that is used if none is configured, as in other S3 clients.
 const DEFAULT_REGION: &str = "us-east-1";
-
-/// Environment variables from which other AWS tools obtain credentials, but which `kv` ignores.
-const IGNORED_CREDENTIAL_VARS: &[&str] = &[
-    "AWS_PROFILE",
-    "AWS_SHARED_CREDENTIALS_FILE",
-    "AWS_CONFIG_FILE",
-    "AWS_WEB_IDENTITY_TOKEN_FILE",
-    "AWS_CONTAINER_CREDENTIALS_FULL_URI",
-    "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI",
-];
 
 /// Two S3 clients for the same bucket: one that sends no checksum with uploads, and one that does.
 #[derive(Clone, Debug)]
@@ -45,13 +32,11 @@ pub(super) fn open(
     retry: RetryPolicy,
 ) -> Result<BucketClients, Failure> {
     let environment = |name: &str| environment(name).filter(|value| !value.is_empty());
-    let credential = credential(bucket, environment)?;
     let region = environment("AWS_REGION").or_else(|| environment("AWS_DEFAULT_REGION"));
     let virtual_hosted = environment(VIRTUAL_HOSTED)
         .map(|value| parse_setting(&value))
         .transpose()?;
-    let mut builder = AmazonS3Builder::new()
-        .with_credentials(Arc::new(StaticCredentialProvider::new(credential)))
+    let mut builder = builder_with_credentials(bucket, environment)?
         .with_bucket_name(bucket)
         .with_region(region.unwrap_or_else(|| DEFAULT_REGION.to_owned()))
         .with_virtual_hosted_style_request(virtual_hosted == Some(true))
@@ -94,35 +79,6 @@ pub(in crate::backup) fn endpoint(
     let vars = ["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"].into_iter();
     let mut vars = vars.filter_map(|name| Some((name, environment(name)?)));
     vars.find(|(_, url)| !url.is_empty())
-}
-
-fn credential(
-    bucket: &str,
-    environment: impl Fn(&str) -> Option<String>,
-) -> Result<AwsCredential, Failure> {
-    if let (Some(key_id), Some(secret_key)) = (
-        environment("AWS_ACCESS_KEY_ID"),
-        environment("AWS_SECRET_ACCESS_KEY"),
-    ) {
-        return Ok(AwsCredential {
-            key_id,
-            secret_key,
-            token: environment("AWS_SESSION_TOKEN"),
-        });
-    }
-    let ignored = IGNORED_CREDENTIAL_VARS
-        .iter()
-        .find(|name| environment(name).is_some());
-    let ignored = ignored.map_or_else(String::new, |name| {
-        format!(
-            "; {name} is set, but kv ignores it; to print the AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY to use, run `aws configure \
-             export-credentials --format env`"
-        )
-    });
-    Err(Failure::usage(format!(
-        "no credentials for s3://{bucket}: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY (and AWS_SESSION_TOKEN for \
-         temporary credentials){ignored}"
-    )))
 }
 
 #[cfg(test)]

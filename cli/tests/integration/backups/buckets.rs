@@ -7,7 +7,7 @@ use super::{Fixture, stderr_text};
 
 impl Fixture {
     /// Creates a fixture with an S3 server that has the bucket `vault`.
-    async fn with_bucket() -> Self {
+    pub(super) async fn with_bucket() -> Self {
         Self::with_put_filter(|_| None).await
     }
 

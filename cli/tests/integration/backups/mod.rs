@@ -11,6 +11,7 @@ mod partial;
 mod point_in_time;
 mod s3_server;
 mod truthful_results;
+mod workload_identity;
 
 use std::path::{Path, PathBuf};
 use std::process::Output;
