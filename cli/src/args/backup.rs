@@ -30,6 +30,9 @@ pub(crate) enum BackupCommand {
     Keygen {
         /// File to create, for use with --encryption-key
         file: PathBuf,
+        /// Create a post-quantum key instead of an X25519 key. The age tool reads it only from version 1.3 on
+        #[arg(long)]
+        post_quantum: bool,
     },
 }
 
@@ -151,6 +154,12 @@ pub(crate) struct BackupCreateArgs {
     /// Read a keyspace that has no quorum or no home zone from its surviving replicas or mirrors, and mark it as possibly stale
     #[arg(long)]
     pub(crate) allow_stale: bool,
+    /// Exit with 0 instead of 5 if the backup has all keyspaces, but may lack the latest writes of an unreachable zone
+    #[arg(long)]
+    pub(crate) allow_zone_down: bool,
+    /// After each backup, even a partial one, delete old backups as `kv backup prune --keep N` does
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    pub(crate) keep: Option<u32>,
 }
 
 /// The destination in which backups are stored.

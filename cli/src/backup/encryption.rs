@@ -3,13 +3,14 @@
 //! Invariant: no message contains any part of a secret key, even if the user passes the key instead of
 //! the name of its file.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashSet};
 use std::io::{Read as _, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use age::secrecy::ExposeSecret as _;
 use age::{DecryptError, Decryptor, Encryptor, IdentityFile, NoCallbacks};
+use age_core::format::{FileKey, Stanza};
 use bytes::Bytes;
 use meridian_backup::key_fingerprint;
 use serde_json::json;
@@ -79,9 +80,10 @@ impl EncryptionKey {
             ))
         };
         let recipients = self.keys.to_recipients().map_err(failure)?;
+        let recipients: Vec<_> = recipients.into_iter().map(Unlabelled).collect();
         let recipients = recipients
             .iter()
-            .map(|recipient| -> &dyn age::Recipient { recipient.as_ref() });
+            .map(|recipient| -> &dyn age::Recipient { recipient });
         let mut writer = Encryptor::with_recipients(recipients)
             .map_err(failure)?
             .wrap_output(Vec::with_capacity(plain.len()))?;
@@ -102,6 +104,19 @@ impl EncryptionKey {
     }
 }
 
+/// A recipient without the label with which age forbids mixing post-quantum and classic keys. A key file has both while
+/// one replaces the other.
+struct Unlabelled(Box<dyn age::Recipient + Send>);
+
+impl age::Recipient for Unlabelled {
+    fn wrap_file_key(
+        &self,
+        file_key: &FileKey,
+    ) -> Result<(Vec<Stanza>, HashSet<String>), age::EncryptError> {
+        Ok((self.0.wrap_file_key(file_key)?.0, HashSet::new()))
+    }
+}
+
 impl std::fmt::Debug for EncryptionKey {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("EncryptionKey")
@@ -111,8 +126,16 @@ impl std::fmt::Debug for EncryptionKey {
 }
 
 /// Runs `kv backup keygen`, which writes a new key to a file that only its owner can read.
-pub(crate) fn keygen(app: &mut App<'_>, file: &Path) -> CommandResult {
-    let key = age::pq::Identity::generate().to_string();
+pub(crate) fn keygen(app: &mut App<'_>, file: &Path, post_quantum: bool) -> CommandResult {
+    #[expect(
+        deprecated,
+        reason = "the age tool of Debian 12 reads only classic keys"
+    )]
+    let key = if post_quantum {
+        age::pq::Identity::generate().to_string()
+    } else {
+        age::x25519::Identity::generate().to_string()
+    };
     let write = || {
         let mut created = std::fs::OpenOptions::new()
             .write(true)

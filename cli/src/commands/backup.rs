@@ -25,7 +25,7 @@ pub(crate) async fn run(app: &mut App<'_>, command: BackupCommand) -> CommandRes
             }
             Box::pin(backup::prune(app, args)).await
         }
-        BackupCommand::Keygen { file } => backup::keygen(app, &file),
+        BackupCommand::Keygen { file, post_quantum } => backup::keygen(app, &file, post_quantum),
         BackupCommand::Rehearse(args) => Box::pin(backup::rehearse(app, args)).await,
     }
 }

@@ -33,7 +33,7 @@ use super::dest::BackupDestination;
 use super::known_destinations;
 use super::zone_nodes;
 use crate::app::App;
-use crate::args::BackupCreateArgs;
+use crate::args::{BackupCreateArgs, BackupPruneArgs, ConfirmArgs};
 use crate::commands::signals::SignalListener;
 use crate::exit::{CommandResult, CommandStatus, Failure};
 
@@ -110,7 +110,27 @@ async fn create_one(
     backup_done::send(app, &client.admin(), &manifest).await;
 
     let printed = report::print(app, &manifest, dest.name(), started_at.elapsed());
-    super::conclude(printed, outcome(&manifest))
+    let pruned = prune(app, args).await;
+    super::conclude(
+        pruned.and(printed),
+        outcome(&manifest, args.allow_zone_down),
+    )
+}
+
+async fn prune(app: &mut App<'_>, args: &BackupCreateArgs) -> Result<(), Failure> {
+    if args.keep.is_none() {
+        return Ok(());
+    }
+    let args = BackupPruneArgs {
+        dest: args.dest.clone(),
+        keep: args.keep,
+        keep_within: None,
+        cluster: None,
+        delete_cluster: None,
+        confirm: ConfirmArgs::default(),
+        keyspace: None,
+    };
+    Box::pin(super::prune(app, args)).await.map(drop)
 }
 
 fn print_start_notes(app: &mut App<'_>, started: &StartedBackup, location: &str) {
@@ -127,13 +147,15 @@ fn print_start_notes(app: &mut App<'_>, started: &StartedBackup, location: &str)
     }
 }
 
-/// Returns success if the backup has every requested keyspace and every acknowledged write.
-fn outcome(manifest: &Manifest) -> CommandResult {
+/// Returns success if the backup has every requested keyspace and, without `allow_zone_down`, every acknowledged write.
+fn outcome(manifest: &Manifest, allow_zone_down: bool) -> CommandResult {
     if !manifest.missing.is_empty() {
         return Err(Failure::some_failed());
     }
     let mut copied = manifest.keyspaces.iter();
-    if copied.any(|keyspace| keyspace.stale || !keyspace.zones_not_heard.is_empty()) {
+    if !allow_zone_down
+        && copied.any(|keyspace| keyspace.stale || !keyspace.zones_not_heard.is_empty())
+    {
         return Err(Failure::incomplete());
     }
     Ok(CommandStatus::Success)

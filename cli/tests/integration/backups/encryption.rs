@@ -163,3 +163,40 @@ async fn flipped_bit_in_an_encrypted_manifest_is_reported_as_damage() {
     let rejected = stderr_text(&fixture.kv(1, "backup verify b --encryption-key key").await);
     assert!(rejected.contains("is damaged"), "{rejected}");
 }
+
+#[tokio::test]
+async fn keys_are_classic_by_default_and_both_kinds_work_also_together() {
+    let fixture = Fixture::new().await;
+    let mut both = String::new();
+    for (name, flag, prefix) in [
+        ("classic", "", "AGE-SECRET-KEY-1"),
+        ("pq", " --post-quantum", "AGE-SECRET-KEY-PQ-1"),
+    ] {
+        fixture
+            .kv(0, &format!("backup keygen {name}.key{flag}"))
+            .await;
+        both += &std::fs::read_to_string(fixture.dir.path().join(format!("{name}.key"))).unwrap();
+        assert!(both.contains(prefix));
+        for command in ["create", "verify"] {
+            fixture
+                .kv(
+                    0,
+                    &format!("backup {command} {name} --encryption-key {name}.key"),
+                )
+                .await;
+        }
+    }
+
+    std::fs::write(fixture.dir.path().join("both.key"), both).unwrap();
+    fixture
+        .kv(0, "backup create both --encryption-key both.key")
+        .await;
+    for key in ["classic", "pq"] {
+        fixture
+            .kv(0, &format!("backup verify both --encryption-key {key}.key"))
+            .await;
+    }
+    fixture
+        .kv(1, "backup verify pq --encryption-key classic.key")
+        .await;
+}

@@ -62,3 +62,13 @@ async fn no_backup_is_created_if_no_keyspace_can_be_read() {
     fixture.kv(1, "backup create b -k prices").await;
     assert!(fixture.files("manifest.json").is_empty());
 }
+
+#[tokio::test]
+async fn partial_backup_prunes_but_keeps_the_last_complete_one_and_still_fails() {
+    let fixture = Fixture::with_partial_backup().await;
+    fixture.kv(2, "backup create b --keep 0").await;
+    fixture
+        .kv(1, "backup create b --keep 1 --allow-zone-down")
+        .await;
+    assert_eq!(fixture.files("manifest.json").len(), 2);
+}
