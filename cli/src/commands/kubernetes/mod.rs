@@ -14,8 +14,11 @@
 mod api;
 mod objects;
 mod plan;
+mod reachability;
+mod repair;
 #[cfg(test)]
 mod tests;
+mod tls_profile;
 
 use std::time::Duration;
 
@@ -30,8 +33,9 @@ use crate::app::{App, ClientCache};
 use crate::args::DrainArgs;
 use crate::exit::{CommandResult, CommandStatus, Failure};
 use crate::human_format;
+use crate::settings::CertificatePaths;
 use api::{KubernetesApi, Resource};
-use objects::{ControllerState, Pod, ZoneSet, text};
+use objects::{ControllerState, Pod, PodPhase, ZoneSet, text};
 use plan::{Observation, Step};
 
 /// The pause after a round that had nothing to do, or that failed.
@@ -51,6 +55,7 @@ const RETRY_NOTE: &str = " is not finished: ";
 struct Controller<'a> {
     api: KubernetesApi,
     cluster: &'a str,
+    certificates: CertificatePaths,
     /// The stored state, as read at the start of the current round and changed since.
     state: ControllerState,
 }
@@ -63,6 +68,7 @@ pub(super) async fn run(app: &mut App<'_>, cluster: &str) -> CommandResult {
     let mut controller = Controller {
         api,
         cluster,
+        certificates: app.settings.tls.clone(),
         state: ControllerState::default(),
     };
     loop {
@@ -92,6 +98,19 @@ impl Controller<'_> {
 
     /// Performs one step, and returns how long to pause afterwards.
     async fn try_round(&mut self, app: &mut App<'_>) -> Result<Duration, Failure> {
+        // While TLS is being turned on, only plain text reaches all nodes.
+        let pods = self.list(Resource::Pods).await?;
+        let count = |mode| {
+            pods.iter()
+                .filter(|pod| tls_profile::TlsProfile::parse(pod).mode == mode)
+                .count()
+        };
+        app.settings.tls = if count("off") > count("required") {
+            CertificatePaths::default()
+        } else {
+            self.certificates.clone()
+        };
+
         let admin = control::connect(app).await;
         let admin = admin.map_err(|failure| {
             format!(
@@ -99,15 +118,22 @@ impl Controller<'_> {
                 human_format::failure_reason(&failure)
             )
         });
-        let (observation, revision) = self.observe(&admin).await?;
+        let observation = self.observe(&admin).await?;
         let step = observation.next_step();
         let description = if step == Step::Idle {
-            format!("revision {revision} is complete")
+            self.state.record_complete(&observation.sets);
+            // Helm updates one object at a time, so the release is only as new as its oldest one.
+            let revision = observation.sets.iter().map(|set| set.release.0).min();
+            format!("revision {} is complete", revision.unwrap_or(0))
         } else {
+            self.state.applied = None;
             step.describe()
         };
+
         // While a step keeps failing, the status keeps its error.
-        if self.state.status.split(RETRY_NOTE).next() != Some(&description) {
+        if self.state.status.split(RETRY_NOTE).next() != Some(&description)
+            || self.state != observation.state
+        {
             self.set_status(app, description.clone()).await?;
         }
         if matches!(step, Step::Idle | Step::Wait(_)) {
@@ -122,45 +148,48 @@ impl Controller<'_> {
         Ok(POLL_INTERVAL)
     }
 
-    /// Returns the state of the release, and its Helm revision.
-    async fn observe(
-        &mut self,
-        admin: &Result<Admin, String>,
-    ) -> Result<(Observation, String), Failure> {
+    async fn list(&self, resource: Resource) -> Result<Vec<Value>, Failure> {
+        let selector = format!(
+            "meridian/cluster={},app.kubernetes.io/component=node",
+            self.cluster
+        );
+        self.api.list(resource, &selector).await
+    }
+
+    async fn observe(&mut self, admin: &Result<Admin, String>) -> Result<Observation, Failure> {
         let topology = match admin {
             Ok(admin) => fetch_topology(admin)
                 .await
                 .map_err(|error| format!("cannot read the topology: {error}")),
             Err(reason) => Err(reason.clone()),
         };
-        let selector = format!(
-            "meridian/cluster={},app.kubernetes.io/component=node",
-            self.cluster
-        );
-        let sets = self.api.list(Resource::StatefulSets, &selector).await?;
-        let pods = self.api.list(Resource::Pods, &selector).await?;
-        let claims = self.api.list(Resource::VolumeClaims, &selector).await?;
         self.state = self.load_state().await?;
-        // Helm updates one object at a time, so the release is only as new as its oldest one.
-        let revision = |set: &Value| {
-            text(&set["metadata"]["annotations"]["meridian/revision"])
-                .parse::<u64>()
-                .ok()
+        let unreachable = match admin {
+            Ok(admin) => Box::pin(reachability::unreachable_nodes(admin)).await,
+            Err(_) => Vec::new(),
         };
-        let oldest = sets.iter().map(revision).min().flatten().unwrap_or(0);
-        let observation = Observation {
-            sets: sets
-                .iter()
-                .map(|set| ZoneSet::parse(set, &pods))
-                .collect::<Result<_, _>>()?,
+
+        // These are read last, because the calls to the cluster can take seconds.
+        let sets = self.list(Resource::StatefulSets).await?;
+        let pods = self.list(Resource::Pods).await?;
+        let claims = self.list(Resource::VolumeClaims).await?;
+        let sets = sets.iter().map(|set| ZoneSet::parse(set, &pods));
+        let mut sets: Vec<_> = sets.collect::<Result<_, _>>()?;
+        for pod in sets.iter_mut().flat_map(|set| set.pods.values_mut()) {
+            if pod.phase == PodPhase::Ready && unreachable.contains(&pod.name) {
+                pod.phase = PodPhase::Unreachable;
+            }
+        }
+
+        Ok(Observation {
+            sets,
             claims: claims
                 .iter()
                 .map(|claim| text(&claim["metadata"]["name"]))
                 .collect(),
             state: self.state.clone(),
             topology,
-        };
-        Ok((observation, oldest.to_string()))
+        })
     }
 
     async fn perform(

@@ -4,7 +4,11 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
+use super::tls_profile::TlsProfile;
 use crate::exit::Failure;
+
+/// The number of proven templates that are remembered. It covers the ten revisions that Helm keeps, for many zones.
+const PROVEN_MAX: usize = 256;
 
 /// The StatefulSet of one zone.
 #[derive(Clone, Debug, Default)]
@@ -18,26 +22,38 @@ pub(super) struct ZoneSet {
     pub(super) replicas: u32,
     /// Whether Kubernetes has processed the latest change, so that outdated pods are recognizable.
     pub(super) is_observed: bool,
+    /// The name that Kubernetes has given the current pod template.
+    pub(super) revision: String,
+    pub(super) tls: TlsProfile,
+    /// The Helm revision, and the hash of the values, from which the StatefulSet was rendered.
+    pub(super) release: (u64, String),
     /// The pods by ordinal.
     pub(super) pods: BTreeMap<u32, Pod>,
 }
 
 /// The pod of one node.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Pod {
     pub(super) name: String,
     pub(super) uid: String,
     pub(super) phase: PodPhase,
     /// Whether the pod was created from an earlier template.
     pub(super) is_outdated: bool,
+    pub(super) revision: String,
+    /// The creation time, in a format that sorts.
+    pub(super) created: String,
+    pub(super) tls: TlsProfile,
 }
 
 /// The stage of a pod's life.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum PodPhase {
     /// The node does not listen on its ports: it is unscheduled, has crashed, or waits to join.
+    #[default]
     NotStarted,
     Unready,
+    /// The readiness probe succeeds, but the controller or most nodes cannot reach the node.
+    Unreachable,
     Ready,
     Terminating,
 }
@@ -71,6 +87,14 @@ impl ZoneSet {
             desired: desired.ok_or_else(|| invalid("meridian/nodes"))?,
             replicas: replicas.ok_or_else(|| invalid("replicas"))?,
             is_observed: status["observedGeneration"] == metadata["generation"],
+            revision: text(&status["updateRevision"]),
+            tls: TlsProfile::parse(&object["spec"]["template"]),
+            release: (
+                text(&metadata["annotations"]["meridian/revision"])
+                    .parse()
+                    .unwrap_or(0),
+                text(&metadata["annotations"]["meridian/release-hash"]),
+            ),
             pods: BTreeMap::new(),
         };
         for pod in pods
@@ -82,6 +106,13 @@ impl ZoneSet {
             }
         }
         Ok(set)
+    }
+
+    /// Returns whether the template has changed, and no pod is ready with the new one yet.
+    pub(super) fn has_untried_template(&self) -> bool {
+        let mut pods = self.pods.values();
+        pods.clone().any(|pod| pod.is_outdated)
+            && !pods.any(|pod| !pod.is_outdated && pod.phase == PodPhase::Ready)
     }
 
     /// Returns the name of the pod with this ordinal, which is also the name of its node.
@@ -118,6 +149,9 @@ impl Pod {
             uid: text(&metadata["uid"]),
             phase,
             is_outdated: metadata["labels"]["controller-revision-hash"] != *current_revision,
+            revision: text(&metadata["labels"]["controller-revision-hash"]),
+            created: text(&metadata["creationTimestamp"]),
+            tls: TlsProfile::parse(object),
         }
     }
 }
@@ -134,6 +168,10 @@ pub(super) struct ControllerState {
     pub(super) is_removed: bool,
     /// The current activity, for operators.
     pub(super) status: String,
+    /// The pod templates with which a whole zone has been ready, the latest first.
+    pub(super) proven: Vec<String>,
+    /// The hash of the values while they are completely applied.
+    pub(super) applied: Option<String>,
 }
 
 impl ControllerState {
@@ -144,7 +182,23 @@ impl ControllerState {
             leaving: data["leaving"].as_str().map(str::to_owned),
             is_removed: data["removed"] == "true",
             status: text(&data["status"]),
+            proven: text(&data["proven"]).lines().map(str::to_owned).collect(),
+            applied: data["applied"].as_str().map(str::to_owned),
         }
+    }
+
+    /// Records that all pods of `sets` are ready with their current templates.
+    pub(super) fn record_complete(&mut self, sets: &[ZoneSet]) {
+        self.proven
+            .retain(|known| sets.iter().all(|set| set.revision != *known));
+        self.proven
+            .splice(..0, sets.iter().map(|set| set.revision.clone()));
+        self.proven.truncate(PROVEN_MAX);
+
+        let hash = sets.first().map(|set| &set.release.1);
+        self.applied = hash
+            .filter(|hash| sets.iter().all(|set| set.release.1 == **hash))
+            .cloned();
     }
 
     /// Returns the ConfigMap's data as a merge patch, in which `null` deletes a key. Pods read
@@ -156,6 +210,8 @@ impl ControllerState {
             "leaving": self.leaving,
             "removed": self.is_removed.then_some("true"),
             "status": self.status,
+            "proven": self.proven.join("\n"),
+            "applied": self.applied,
         })
     }
 }

@@ -3,13 +3,15 @@
 //! Invariants:
 //! * No node is added before the pods have been forbidden to bootstrap.
 //! * A pod is scaled away, and its volume deleted, only after the cluster has removed its node.
-//! * A running node is restarted only while all other pods are ready.
+//! * A ready node is restarted only while all other pods are ready. `repair` has the rules for other pods.
+//! * No pod gets TLS settings with which it cannot reach the ready ones.
 
 use std::collections::BTreeSet;
 
 use meridian_client::proto::admin::v1 as wire;
 
 use super::objects::{ControllerState, Pod, PodPhase, ZoneSet};
+use super::repair::pod_to_replace;
 
 /// The observed state of a release.
 #[derive(Clone, Debug)]
@@ -43,7 +45,7 @@ pub(super) enum Step {
     Remove(String),
     DeleteClaim(String),
     EndRemoval(String),
-    /// Deletes an outdated pod whose node is not running, which cannot reduce availability.
+    /// Deletes an outdated pod that is not ready or not reachable.
     Replace(Pod),
     /// Waits for full replication, moves the leaders off an outdated pod's node, and evicts the pod.
     Restart(Pod),
@@ -64,7 +66,7 @@ impl Step {
             Self::Remove(node) => format!("removing node {node}"),
             Self::DeleteClaim(claim) => format!("deleting volume claim {claim}"),
             Self::EndRemoval(node) => format!("finishing the removal of node {node}"),
-            Self::Replace(pod) => format!("replacing pod {}, which is not running", pod.name),
+            Self::Replace(pod) => format!("replacing pod {}, which is not serving", pod.name),
             Self::Restart(pod) => format!("restarting pod {}", pod.name),
         }
     }
@@ -81,9 +83,12 @@ impl Observation {
                 set.name
             ));
         }
+        if let Some(step) = self.sets.iter().find_map(check_tls) {
+            return step;
+        }
+
         // These two need no running cluster, because they may be what it lacks in order to run.
-        let is_stuck = |pod: &&Pod| pod.is_outdated && pod.phase == PodPhase::NotStarted;
-        if let Some(pod) = self.pods().find(is_stuck) {
+        if let Some(pod) = pod_to_replace(&self.sets, &self.state.proven) {
             return Step::Replace(pod.clone());
         }
         if let Some(step) = self.sets.iter().find_map(|set| self.restore_pods(set)) {
@@ -129,7 +134,9 @@ impl Observation {
 
     /// Before the bootstrap there is no data to protect, and a pod may need a corrected configuration.
     fn without_cluster(&self, reason: &str) -> Step {
-        let is_replaceable = |pod: &&Pod| pod.is_outdated && pod.phase == PodPhase::Unready;
+        let is_replaceable = |pod: &&Pod| {
+            pod.is_outdated && matches!(pod.phase, PodPhase::NotStarted | PodPhase::Unready)
+        };
         let pod = self
             .pods()
             .find(is_replaceable)
@@ -159,7 +166,14 @@ impl Observation {
         if self.has_leaving_node(set) || !has_zone(topology, set) {
             return None;
         }
-        let mut names = (0..set.desired).map(|ordinal| set.node_name(ordinal));
+
+        // New pods would all get the template at once.
+        let size = if set.has_untried_template() {
+            set.desired.min(set.replicas)
+        } else {
+            set.desired
+        };
+        let mut names = (0..size).map(|ordinal| set.node_name(ordinal));
         if let Some(name) = names.find(|name| member(topology, name).is_none()) {
             return Some(Step::Register(wire::NodeAddRequest {
                 zone: set.zone.clone(),
@@ -169,9 +183,9 @@ impl Observation {
                 id: 0,
             }));
         }
-        (set.replicas < set.desired).then(|| Step::Scale {
+        (set.replicas < size).then(|| Step::Scale {
             set: set.name.clone(),
-            replicas: set.desired,
+            replicas: size,
         })
     }
 
@@ -220,12 +234,25 @@ impl Observation {
                     .is_some_and(|pod| pod.phase == PodPhase::Ready)
             };
             if let Some(ordinal) = (0..set.replicas).find(|ordinal| !is_ready(ordinal)) {
-                return Step::Wait(format!("pod {} is not ready", set.node_name(ordinal)));
+                let is_unreachable = set
+                    .pods
+                    .get(&ordinal)
+                    .is_some_and(|pod| pod.phase == PodPhase::Unreachable);
+                let lack = if is_unreachable { "reachable" } else { "ready" };
+                return Step::Wait(format!("pod {} is not {lack}", set.node_name(ordinal)));
             }
         }
         let outdated = self.pods().find(|pod| pod.is_outdated);
         outdated.map_or(Step::Idle, |pod| Step::Restart(pod.clone()))
     }
+}
+
+fn check_tls(set: &ZoneSet) -> Option<Step> {
+    let mut ready = set.pods.values().filter(|pod| pod.phase == PodPhase::Ready);
+    let step = ready.find_map(|pod| pod.tls.missing_step(&set.tls))?;
+    Some(Step::Wait(format!(
+        "the new TLS settings would split the cluster: {step}. See \"Changing TLS\" in docs/operations/kubernetes.md"
+    )))
 }
 
 /// Starts to remove the node with the highest ordinal, if the zone has too many.

@@ -9,6 +9,7 @@ use serde_json::json;
 
 use super::objects::{ControllerState, Pod, PodPhase, ZoneSet};
 use super::plan::{Observation, Step};
+use super::tls_profile::TlsProfile;
 
 /// A release of two zones whose first pods have just bootstrapped a cluster.
 struct Model(Observation);
@@ -67,7 +68,10 @@ impl Model {
                 pod.phase = match pod.phase {
                     _ if *ordinal >= set.replicas => PodPhase::Terminating,
                     PodPhase::NotStarted => PodPhase::Unready,
-                    PodPhase::Unready | PodPhase::Ready | PodPhase::Terminating => PodPhase::Ready,
+                    PodPhase::Unready
+                    | PodPhase::Unreachable
+                    | PodPhase::Ready
+                    | PodPhase::Terminating => PodPhase::Ready,
                 };
             }
             for ordinal in 0..set.replicas {
@@ -75,9 +79,8 @@ impl Model {
                 self.0.claims.insert(format!("data-{name}"));
                 let pod = Pod {
                     name,
-                    uid: String::new(),
-                    phase: PodPhase::NotStarted,
-                    is_outdated: false,
+                    revision: set.revision.clone(),
+                    ..Pod::default()
                 };
                 set.pods.entry(ordinal).or_insert(pod);
             }
@@ -88,7 +91,8 @@ impl Model {
     fn step(&mut self) -> Step {
         let step = self.0.next_step();
         match step.clone() {
-            Step::Idle | Step::Wait(_) => {}
+            Step::Idle => self.0.state.record_complete(&self.0.sets),
+            Step::Wait(_) => {}
             Step::RecordBootstrap { cluster_id } => self.0.state.cluster_id = Some(cluster_id),
             Step::Register(request) => {
                 assert!(self.0.state.cluster_id.is_some());
@@ -142,7 +146,7 @@ impl Model {
             Step::Replace(pod) | Step::Restart(pod) => {
                 let are_all_ready = self.pods().all(|other| other.phase == PodPhase::Ready);
                 assert!(
-                    pod.phase == PodPhase::NotStarted || are_all_ready,
+                    pod.phase != PodPhase::Ready || are_all_ready,
                     "two nodes are down"
                 );
                 self.pods()
@@ -152,6 +156,25 @@ impl Model {
             }
         }
         step
+    }
+
+    fn set_template(&mut self, revision: &str) {
+        self.0
+            .sets
+            .iter_mut()
+            .for_each(|set| set.revision = revision.into());
+        self.pods()
+            .for_each(|pod| pod.is_outdated = pod.revision != revision);
+    }
+
+    /// Advances the pods. Those with a bad template get no further than `symptom`. Returns their number.
+    fn advance_with_symptom(&mut self, symptom: PodPhase) -> usize {
+        self.advance_pods();
+        let mut count = 0;
+        for pod in self.pods().filter(|pod| pod.revision.starts_with("bad")) {
+            (pod.phase, count) = (symptom, count + 1);
+        }
+        count
     }
 
     fn run_until_idle(&mut self) {
@@ -254,4 +277,72 @@ fn stateful_set_without_a_valid_node_count_is_rejected() {
     };
     assert_eq!(parse("3").unwrap().pods.keys().collect::<Vec<_>>(), [&1]);
     assert!(parse("0").is_err() && parse("three").is_err());
+}
+
+#[test]
+fn bad_templates_reach_one_pod_despite_crashes_and_scaling_and_a_rollback_or_a_fix_completes() {
+    for seed in 0..600 {
+        let (mut model, mut rng) = (Model::settled(), StdRng::seed_from_u64(seed));
+        let symptom = [
+            PodPhase::NotStarted,
+            PodPhase::Unready,
+            PodPhase::Unreachable,
+        ][rng.random_range(0..3)];
+        model.set_template("bad");
+        for round in 0..60 {
+            match rng.random_range(0..10) {
+                0 => model.0.sets[0].desired = 5,
+                1 => model.set_template(&format!("bad{round}")),
+                2 => {
+                    let ready = model.pods().filter(|pod| pod.phase == PodPhase::Ready);
+                    ready
+                        .skip(rng.random_range(0..6))
+                        .take(1)
+                        .for_each(|pod| pod.phase = PodPhase::NotStarted);
+                }
+                3..6 => assert!(model.advance_with_symptom(symptom) <= 1, "seed {seed}"),
+                _ => drop(model.step()),
+            }
+        }
+
+        model.set_template(if seed % 2 == 0 { "" } else { "fixed" });
+        for _ in 0..100 {
+            model.advance_with_symptom(symptom);
+            model.step();
+        }
+        model.assert_converged();
+    }
+}
+
+#[test]
+fn tls_changes_only_through_settings_that_reach_the_running_pods() {
+    let steps = [
+        ("off", "", ""),
+        ("both", "a", ""),
+        ("required", "a", ""),
+        ("required", "a", "ab"),
+        ("required", "b", "ab"),
+        ("required", "b", ""),
+    ];
+    let steps = steps.map(|(mode, issuer, bundle)| TlsProfile {
+        mode: mode.into(),
+        issuer: issuer.into(),
+        trust_bundle: bundle.into(),
+    });
+    let restarts = |from: usize, to: usize| {
+        let mut model = Model::settled();
+        model.set_template("next");
+        model.pods().for_each(|pod| pod.tls = steps[from].clone());
+        model
+            .0
+            .sets
+            .iter_mut()
+            .for_each(|set| set.tls = steps[to].clone());
+        matches!(model.step(), Step::Restart(_))
+    };
+
+    assert!((0..5).all(|step| restarts(step, step + 1) && restarts(step + 1, step)));
+    for (from, to) in [(0, 2), (2, 4), (2, 5), (3, 5)] {
+        assert!(!restarts(from, to) && !restarts(to, from), "{from} {to}");
+    }
 }
