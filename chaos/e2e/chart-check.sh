@@ -25,12 +25,16 @@ rejects() {
     [[ $output == *"$1"* ]] || fail "expected '$1' for ${*:2}, got: $output"
 }
 
-pod_templates() { render --show-only templates/statefulsets.yaml "$@" | grep -v meridian/nodes; }
+pod_templates() { render --show-only templates/statefulsets.yaml "$@" | grep -v -e meridian/nodes -e meridian/release-hash; }
 
 accepts
 accepts --set tls.source=none,redis.enabled=false,networkPolicy.enabled=false,antiAffinity=required
 accepts --set tls.source=secrets,serviceMonitor.enabled=true,backup.enabled=true,backup.destination=s3://bucket/m
 accepts --set tls.certManager.issuerRef.name=ca --set-json 'zones=[{"name":"a"},{"name":"b","local":false,"domain":"b.example"}]'
+accepts --set tls.allowPlaintext=true,serviceMonitor.enabled=true --set 'tls.trustBundle=-----BEGIN CERTIFICATE-----'
+accepts --set config.log_format=json,config.store.wal_bytes=100663296,stopDelaySeconds=0,replicaGuard=false
+# `helm upgrade --reuse-values` lacks the values that an earlier chart did not have.
+accepts --set userId=null,stopDelaySeconds=null,replicaGuard=null,tls.trustBundle=null,tls.allowPlaintext=null
 
 rejects replicas --set replicas=3
 rejects /tls/source --set tls.source=off
@@ -43,6 +47,18 @@ rejects 'no zone is initial' --set-json 'zones=[{"name":"a","initial":false}]'
 rejects nodesPerZoneMax --set-json 'zones=[{"name":"a","nodes":17}]'
 rejects no_bootstrap --set config.no_bootstrap=false
 rejects backup.destination --set backup.enabled=true,backup.destination=/backups
+rejects config.log_fromat --set config.log_fromat=json
+rejects config.store.wal_byts --set config.store.wal_byts=1
+rejects --set-file --set tls.trustBundle=ca.crt
+rejects /userId --set userId=0
+
+defaults=$(render)
+without_user=$(render --set userId=auto)
+other_hash=$(render --set image.tag=next | grep release-hash)
+[[ $defaults == *'runAsUser: 65532'* && $defaults != *:latest* ]] || fail "the default user id or image tag is wrong"
+[[ $(render --set userId=1000680000) == *'fsGroup: 1000680000'* ]] || fail "userId is not applied"
+[[ $without_user != *runAsUser* ]] || fail "userId=auto still sets a user id"
+[[ $(grep release-hash <<<"$defaults") != "$other_hash" ]] || fail "the release hash ignores the values"
 
 three=$(pod_templates --set-json 'zones=[{"name":"a","nodes":3}]')
 five=$(pod_templates --set-json 'zones=[{"name":"a","nodes":5}]')

@@ -6,7 +6,8 @@ cluster: ""
 
 image:
   repository: meridian
-  tag: latest
+  # The default is the chart's appVersion.
+  tag: ""
   pullPolicy: IfNotPresent
   pullSecrets: []
 
@@ -29,6 +30,10 @@ clusterDomain: cluster.local
 tls:
   # Where certificates come from: certManager, secrets, or none. With none, anyone who can connect has full access.
   source: certManager
+  # Also accept plain text, while TLS is being turned on or off.
+  allowPlaintext: false
+  # The CA certificates to trust instead of the issuer's, in PEM format. It holds the old and the new CA while the issuer changes.
+  trustBundle: ""
   certManager:
     # An existing issuer, such as {kind: ClusterIssuer, name: company-ca}. Without one, the chart creates a CA of its own.
     issuerRef: {}
@@ -51,6 +56,14 @@ resources:
 
 # Further settings of node.toml, such as {log_format: json, store: {reserve_bytes: 1073741824}}. Changing them restarts all pods.
 config: {}
+
+# How long a stopping pod keeps serving, while Services and load balancers stop routing to it.
+stopDelaySeconds: 5
+# The user and group id of all pods, or `auto` if the platform assigns them, as OpenShift does.
+userId: 65532
+# Whether to create the admission policy that keeps `helm upgrade --force-replace` from stopping pods. It needs Kubernetes 1.30 and
+# cluster-wide permissions. `auto` creates it for a new release, and leaves an existing one as it is.
+replicaGuard: auto
 
 podAnnotations: {}
 priorityClassName: ""
@@ -103,6 +116,14 @@ backup:
   claimName: ""
   # An existing Secret with environment variables, such as AWS_ACCESS_KEY_ID.
   envSecret: ""
+  # An existing ServiceAccount with a workload identity that may use the bucket.
+  serviceAccountName: ""
+  # An existing Secret whose entry `key` is a file from `kv backup keygen`.
+  encryptionKeySecret: ""
+  # Copy a keyspace that has no quorum or no home zone from what is left of it, instead of failing the Job.
+  allowStale: false
+  # The time after which a Job is stopped.
+  deadlineSeconds: 21600
   # The number of backups to keep.
   keep: 48
   resources:

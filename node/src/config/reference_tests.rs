@@ -180,3 +180,15 @@ fn wrong_default_in_the_configuration_reference_is_detected() {
     let edited = read_file(PAGE).replace("to 120000 | `10000` |", "to 120000 | `9000` |");
     assert_eq!(problems(&edited), ["wrong default: drain_ms = 9000"]);
 }
+
+#[test]
+fn helm_chart_knows_every_setting() {
+    let listed = read_file("deploy/helm/meridian/node-settings.txt")
+        .lines()
+        .map(str::to_owned)
+        .collect();
+    assert_eq!(
+        differences(&accepted_keys(node_file_error), &listed),
+        [""; 0]
+    );
+}

@@ -26,22 +26,26 @@ peer_addr = "{{ .set }}-0.{{ .domain }}:7401"
 cluster = "cluster.toml"
 join = {{ include "meridian.seeds" (dict "zones" (include "meridian.zones" . | fromJson).all "port" 7401) | quote }}
 data = "/data/node"
-listen = "0.0.0.0:7400"
-listen_peer = "0.0.0.0:7401"
-listen_metrics = "0.0.0.0:7402"
-console_addr = "0.0.0.0:7404"
+listen = "[::]:7400"
+listen_peer = "[::]:7401"
+listen_metrics = "[::]:7402"
+console_addr = "[::]:7404"
 console_hosts = {{ toJson .Values.console.hosts }}
 {{- if .Values.redis.enabled }}
-redis_addr = "0.0.0.0:6379"
+redis_addr = "[::]:6379"
 {{- end }}
-{{ ternary "insecure = true" "tls = \"required\"" (eq .Values.tls.source "none") }}
+tls = {{ include "meridian.tlsMode" . | quote }}
+insecure = {{ ne (include "meridian.tlsMode" .) "required" }}
+{{- $settings := dict }}
 {{- range $key, $value := .Values.config }}
 {{- if kindIs "map" $value }}
-{{- range $field, $setting := $value }}
-{{ $key }}.{{ $field }} = {{ toJson $setting }}
+{{- range $field, $setting := $value }}{{ $_ := set $settings (printf "%s.%s" $key $field) $setting }}{{ end }}
+{{- else }}{{ $_ := set $settings $key $value }}{{ end }}
 {{- end }}
-{{- else }}
+{{- range $key, $value := $settings }}
+{{- if not (has $key ($.Files.Lines "node-settings.txt")) }}
+{{- fail (printf "config.%s is not a node setting: see docs/reference/configuration.md" $key) }}
+{{- end }}
 {{ $key }} = {{ toJson $value }}
-{{- end }}
 {{- end }}
 {{- end -}}

@@ -48,9 +48,12 @@ app.kubernetes.io/component: node
 enableServiceLinks: false
 securityContext:
   runAsNonRoot: true
-  runAsUser: 65532
-  runAsGroup: 65532
-  fsGroup: 65532
+  {{- $user := .Values.userId | default 65532 }}
+  {{- if not (kindIs "string" $user) }}
+  runAsUser: {{ int $user }}
+  runAsGroup: {{ int $user }}
+  fsGroup: {{ int $user }}
+  {{- end }}
   fsGroupChangePolicy: OnRootMismatch
   seccompProfile:
     type: RuntimeDefault
@@ -63,7 +66,7 @@ tolerations: {{ toJson . }}
 {{- end -}}
 
 {{- define "meridian.container" -}}
-image: {{ printf "%s:%s" .Values.image.repository .Values.image.tag | quote }}
+image: {{ printf "%s:%s" .Values.image.repository (include "meridian.imageTag" .) | quote }}
 imagePullPolicy: {{ .Values.image.pullPolicy }}
 securityContext:
   allowPrivilegeEscalation: false
@@ -84,28 +87,44 @@ restarts no pod.
 {{- join "," $addresses -}}
 {{- end -}}
 
-{{/* The environment and the mounts of a container that runs kv as an operator. `meridian.kvVolumes` has the volumes. */}}
+{{/* The environment of a container that runs kv as an operator. While plain text is allowed, some pods may not have TLS yet. */}}
 {{- define "meridian.kvEnvironment" -}}
-env:
-  - name: KV_ENDPOINTS
-    value: {{ include "meridian.seeds" (dict "zones" (include "meridian.zones" . | fromJson).local "port" 7400) }}
-  - {name: HOME, value: /tmp}
-  {{- if ne .Values.tls.source "none" }}
-  - {name: KV_CERT, value: /tls/tls.crt}
-  {{- end }}
-volumeMounts:
-  - {name: tmp, mountPath: /tmp}
-  {{- if ne .Values.tls.source "none" }}
-  - {name: tls, mountPath: /tls, readOnly: true}
-  {{- end }}
+- name: KV_ENDPOINTS
+  value: {{ include "meridian.seeds" (dict "zones" (include "meridian.zones" . | fromJson).local "port" 7400) }}
+- {name: HOME, value: /tmp}
+{{- if eq (include "meridian.tlsMode" .) "required" }}
+- {name: KV_CERT, value: /tls/tls.crt}
+{{- end }}
+{{- end -}}
+
+{{- define "meridian.kvMounts" -}}
+- {name: tmp, mountPath: /tmp}
+{{- if ne .Values.tls.source "none" }}
+- {name: tls, mountPath: /tls, readOnly: true}
+{{- end }}
 {{- end -}}
 
 {{- define "meridian.kvVolumes" -}}
 - {name: tmp, emptyDir: {}}
 {{- if ne .Values.tls.source "none" }}
 - name: tls
-  secret:
-    secretName: {{ include "meridian.cluster" . }}-operator-tls
+  projected:
     defaultMode: 0440
+    sources:
+      - secret:
+          name: {{ include "meridian.cluster" . }}-operator-tls
+      {{- if .Values.tls.trustBundle }}
+          items: [{key: tls.crt, path: tls.crt}, {key: tls.key, path: tls.key}]
+      - configMap: {name: {{ include "meridian.cluster" . }}-trust-bundle}
+      {{- end }}
 {{- end }}
+{{- end -}}
+
+{{/* Identifies the values and the pod templates. The release revision cannot, because it is always 1 under `helm template`. */}}
+{{- define "meridian.releaseHash" -}}
+{{- $text := toJson .Values -}}
+{{- range (include "meridian.zones" . | fromJson).local -}}
+{{- $text = print $text (include "meridian.nodePod" (dict "root" $ "zone" .)) -}}
+{{- end -}}
+{{- sha256sum $text | trunc 16 -}}
 {{- end -}}

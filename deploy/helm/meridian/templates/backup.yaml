@@ -1,15 +1,3 @@
-{{- define "meridian.backupContainer" -}}
-{{ include "meridian.container" . }}
-resources: {{ toJson .Values.backup.resources }}
-{{- with .Values.backup.envSecret }}
-envFrom: [{secretRef: {name: {{ . }}}}]
-{{- end }}
-{{ include "meridian.kvEnvironment" . }}
-{{- if .Values.backup.claimName }}
-  - {name: backups, mountPath: /backups}
-{{- end }}
-{{- end -}}
-
 {{- with .Values.backup }}
 {{- if .enabled }}
 {{- if not (or (hasPrefix "s3://" .destination) (and .claimName (regexMatch "^/backups(/|$)" .destination))) }}
@@ -25,7 +13,12 @@ spec:
   concurrencyPolicy: Forbid
   jobTemplate:
     spec:
+      # A Job that hangs would keep all later ones from starting.
+      activeDeadlineSeconds: {{ .deadlineSeconds | default 21600 | int }}
       backoffLimit: 2
+      # A retry helps against an eviction or an unavailable cluster, but would only repeat a partial backup.
+      podFailurePolicy:
+        rules: [{action: FailJob, onExitCodes: {operator: In, values: [1, 2]}}]
       template:
         metadata:
           labels: {{- include "meridian.clusterLabels" $ | nindent 12 }}
@@ -33,14 +26,31 @@ spec:
         spec: {{- include "meridian.podSecurity" $ | nindent 10 }}
           automountServiceAccountToken: false
           restartPolicy: Never
-          # The image has no shell, so the two commands are two containers.
-          initContainers:
-            - name: create {{- include "meridian.backupContainer" $ | nindent 14 }}
-              command: [/bin/kv, backup, create, {{ .destination | quote }}]
+          {{- with .serviceAccountName }}
+          serviceAccountName: {{ . | quote }}
+          {{- end }}
           containers:
-            - name: prune {{- include "meridian.backupContainer" $ | nindent 14 }}
-              command: [/bin/kv, backup, prune, {{ .destination | quote }}, --keep, {{ int .keep | quote }}]
+            - name: create {{- include "meridian.container" $ | nindent 14 }}
+              command: [/bin/kv, backup, create, {{ .destination | quote }}, --keep={{ int .keep }}, --allow-zone-down{{ if .allowStale }}, --allow-stale{{ end }}]
+              resources: {{ toJson .resources }}
+              {{- with .envSecret }}
+              envFrom: [{secretRef: {name: {{ . }}}}]
+              {{- end }}
+              env: {{- include "meridian.kvEnvironment" $ | nindent 16 }}
+                {{- if .encryptionKeySecret }}
+                - {name: KV_BACKUP_KEY_FILE, value: /encryption/key}
+                {{- end }}
+              volumeMounts: {{- include "meridian.kvMounts" $ | nindent 16 }}
+                {{- if .claimName }}
+                - {name: backups, mountPath: /backups}
+                {{- end }}
+                {{- if .encryptionKeySecret }}
+                - {name: encryption, mountPath: /encryption, readOnly: true}
+                {{- end }}
           volumes: {{- include "meridian.kvVolumes" $ | nindent 12 }}
+            {{- with .encryptionKeySecret }}
+            - {name: encryption, secret: {secretName: {{ . | quote }}, defaultMode: 0440}}
+            {{- end }}
             {{- with .claimName }}
             - {name: backups, persistentVolumeClaim: {claimName: {{ . }}}}
             {{- end }}

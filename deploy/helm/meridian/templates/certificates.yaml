@@ -1,4 +1,4 @@
-{{/* The Certificate `name`, whose holder is `holder`, such as node/NAME. Its Secret is NAME-tls. */}}
+{{/* The Certificate `name`, whose holder is `holder`, such as node/NAME. Only a node has `hosts`. */}}
 {{- define "meridian.certificate" -}}
 {{- $cluster := include "meridian.cluster" .root -}}
 {{- $settings := .root.Values.tls.certManager -}}
@@ -8,7 +8,7 @@ metadata:
   name: {{ .name }}
   labels: {{- include "meridian.clusterLabels" .root | nindent 4 }}
 spec:
-  secretName: {{ .name }}-tls
+  secretName: {{ .name }}-{{ if .hosts }}{{ include "meridian.nodeSecretSuffix" .root }}{{ else }}tls{{ end }}
   duration: {{ $settings.duration }}
   privateKey: {algorithm: ECDSA, encoding: PKCS8, rotationPolicy: Always}
   commonName: {{ .name }}

@@ -33,6 +33,9 @@ kind: Deployment
 metadata:
   name: {{ $cluster }}-controller
   labels: {{- include "meridian.clusterLabels" . | nindent 4 }}
+  annotations:
+    meridian/release-hash: {{ include "meridian.releaseHash" . | quote }}
+    meridian/replica-guard: {{ include "meridian.hasReplicaGuard" . | quote }}
 spec:
   # Two controllers could restart two nodes at once.
   replicas: 1
@@ -52,7 +55,8 @@ spec:
       {{- end }}
       containers:
         - name: controller {{- include "meridian.container" . | nindent 10 }}
-          command: [/bin/kv, kubernetes, control, {{ $cluster | quote }}]
+          command: [/bin/kv, kubernetes, control, {{ $cluster | quote }}{{ if eq (include "meridian.tlsMode" .) "both" }}, --cert=/tls/tls.crt{{ end }}]
           resources: {{ toJson .Values.controller.resources }}
-          {{- include "meridian.kvEnvironment" . | nindent 10 }}
+          env: {{- include "meridian.kvEnvironment" . | nindent 12 }}
+          volumeMounts: {{- include "meridian.kvMounts" . | nindent 12 }}
       volumes: {{- include "meridian.kvVolumes" . | nindent 8 }}
