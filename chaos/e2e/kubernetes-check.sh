@@ -27,6 +27,7 @@ clean_up() {
     fi
 }
 
+docker tag meridian "meridian:$(sed -n 's/^appVersion: "\(.*\)"/\1/p' deploy/helm/meridian/Chart.yaml)"
 docker network create --internal "$network" >/dev/null
 trap clean_up EXIT
 holder=$(docker run --detach --interactive --network "$network" --label "meridian.check=$network" --no-healthcheck \

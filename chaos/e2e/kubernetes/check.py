@@ -3,7 +3,6 @@
 usage: check.py WORK_DIR DOCKER_NETWORK OWN_ADDRESS [SCENARIO...]
 """
 
-import json
 import re
 import shlex
 import socket
@@ -14,21 +13,11 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+from changes import backup_jobs, bad_upgrades, rebuild_first_pod, released_chart, tls_changes
 from control_plane import ControlPlane, run, until
 from issuer import define_resources, issue_forever
 from pod_runner import PodRunner
-from release import Release, Writers
-
-ZONES = ["a", "b", "c"]
-STARTED = time.monotonic()
-
-
-def passed(what: str) -> None:
-    print(f"{time.monotonic() - STARTED:5.0f} s  {what}", flush=True)
-
-
-def zones(*sizes: int) -> list[dict[str, object]]:
-    return [{"name": name, "nodes": size} for name, size in zip(ZONES, sizes, strict=False)]
+from release import ZONES, Release, Writers, passed, zones
 
 
 def quick_start(runner: PodRunner) -> None:
@@ -54,14 +43,14 @@ def lifecycle(runner: PodRunner) -> None:
     backup = {"enabled": True, "destination": "/backups/m", "claimName": "backups", "schedule": "0 0 29 2 *"}
     values = {"zones": zones(3, 3, 3), "serviceMonitor": {"enabled": True}, "console": {"hosts": ["console.example"]}}
     release = Release(runner, "lifecycle", {**values, "backup": backup})
-    runner.in_background(lambda: issue_forever(runner.plane, release.namespace, certs))
+    runner.in_background(lambda: issue_forever(runner.plane, release.namespace, {"m-ca": certs}))
     release.apply()
     release.await_complete()
     release.kv("node", "settle")
     release.kv("keyspace", "create", "orders", "--mode=sync")
     writers = Writers(release, ZONES, ["default", "orders"], [f"--cert={certs}/kubernetes.crt"])
     passed("install: nine nodes are ready")
-    for step in (scale_up, upgrade, bad_upgrade, lose_pod, lose_volumes, scale_down, back_up):
+    for step in (scale_up, upgrade, lose_pod, lose_volumes, scale_down, back_up):
         before = writers.count()
         step(release)
         until("more writes", lambda before=before: release.status() and writers.count() > before)
@@ -99,24 +88,6 @@ def upgrade(release: Release) -> None:
 
     until("the upgrade", is_complete, 1200)
     assert not set(before.values()) & set(release.node_pods().values())
-
-
-def bad_upgrade(release: Release) -> None:
-    """bad upgrade: it stops at the first pod, and a rollback repairs that pod"""
-    before, problems = release.node_pods(), release.runner.problems
-    release.apply(config={**release.values["config"], "no_such_setting": 1})
-    until("three crashes", lambda: len(problems) >= 3)
-    assert len(before.items() - release.node_pods().items()) == 1
-    run("helm", "rollback", "m", f"--namespace={release.namespace}")
-    del release.values["config"]["no_such_setting"]
-    until("the repair", lambda: len(release.runner.ready(release.namespace, "m-a-")) == 5)
-    assert set(problems) == {"m-a-4 exited with 1"}, problems
-    problems.clear()
-    # The objects of a rollback are those of the earlier revision.
-    release.await_status(f"revision {release.revision - 1} is complete")
-    release.revision += 1
-    release.apply()
-    release.await_complete()
 
 
 def replace_pod(release: Release, name: str) -> None:
@@ -159,13 +130,10 @@ def scale_down(release: Release) -> None:
 
 def back_up(release: Release) -> None:
     """backup: a job of the CronJob succeeds"""
-    spec = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
-    claim = {"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "backups"}, "spec": spec}
-    release.kubectl("create", "--filename=-", text=json.dumps(claim))
+    release.create_claim("backups")
     release.kubectl("create", "job", "backup-now", "--from=cronjob/m-backup")
     release.kubectl("wait", "job/backup-now", "--for=condition=Complete", "--timeout=3m")
-    volume = release.plane.get(release.namespace, "persistentvolumeclaims/backups")["metadata"]["uid"]
-    run("kv", "backup", "verify", str(release.plane.work / "volumes" / volume / "m"))
+    run("kv", "backup", "verify", str(release.volume("backups") / "m"))
     release.kubectl("delete", "job", "backup-now", "--cascade=foreground")
 
 
@@ -294,7 +262,8 @@ def memory_limit(runner: PodRunner) -> None:
 
 def main() -> None:
     work, network, address, *names = sys.argv[1:]
-    scenarios = {one.__name__: one for one in (quick_start, lifecycle, two_releases, replace_zone, memory_limit)}
+    changes = (bad_upgrades, rebuild_first_pod, tls_changes, backup_jobs, released_chart)
+    scenarios = {one.__name__: one for one in (quick_start, lifecycle, *changes, two_releases, replace_zone, memory_limit)}
     chosen = [scenarios[name] for name in names or scenarios]
     plane = ControlPlane(Path(work), address)
     try:

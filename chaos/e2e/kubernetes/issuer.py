@@ -22,14 +22,15 @@ def define_resources(plane: ControlPlane) -> None:
     run("kubectl", "wait", "customresourcedefinitions", "--all", "--for=condition=Established")
 
 
-def issue_forever(plane: ControlPlane, namespace: str, directory: Path) -> None:
-    issued = set()
+def issue_forever(plane: ControlPlane, namespace: str, directories: dict[str, Path]) -> None:
+    """`directories` has the CA of each issuer. A Certificate that has changed is issued again."""
+    issued = {}
     while True:
         for certificate in plane.call(f"/apis/cert-manager.io/v1/namespaces/{namespace}/certificates")["items"]:
             spec = certificate["spec"]
-            if spec.get("isCA") or spec["secretName"] in issued:
+            if spec.get("isCA") or issued.get(spec["secretName"]) == spec:
                 continue
-            issued.add(spec["secretName"])
+            issued[spec["secretName"]], directory = spec, directories[spec["issuerRef"]["name"]]
             role, name = spec["uris"][0].split("/")[-2:]
             kind = CERT_ARGUMENTS[role]
             hosts = [f"--host={host}" for host in spec.get("dnsNames", [])]
@@ -37,5 +38,7 @@ def issue_forever(plane: ControlPlane, namespace: str, directory: Path) -> None:
             files = {"tls.crt": f"{name}.crt", "tls.key": f"{name}.key", "ca.crt": "ca.crt"}
             data = {key: base64.b64encode((directory / file).read_bytes()).decode() for key, file in files.items()}
             secret = {"metadata": {"name": spec["secretName"]}, "data": data}
-            plane.call(f"/api/v1/namespaces/{namespace}/secrets", "POST", secret)
+            secrets = f"/api/v1/namespaces/{namespace}/secrets"
+            if not plane.call(f"{secrets}/{spec['secretName']}", "PATCH", secret):
+                plane.call(secrets, "POST", secret)
         time.sleep(0.5)

@@ -11,6 +11,9 @@ from typing import Any
 from control_plane import ControlPlane, run
 from pod_spec import PodSpec
 
+# Longer than a round of the controller, so that it sees every crash.
+RESTART_DELAY_S = 5
+
 
 class RunningPod:
     """One pod, from its creation to its deletion."""
@@ -26,13 +29,15 @@ class RunningPod:
         binding = {"metadata": {"name": self.pod.name}, "target": {"name": "docker"}}
         self.plane.call(f"{self.path}/binding", "POST", binding)
         [main] = self.pod.spec["containers"]
+        while self.pod.name.startswith(self.runner.held) and not self.deleted.wait(0.5):
+            pass
         if self.pod.spec["restartPolicy"] == "Never":
-            steps = [*self.pod.spec.get("initContainers", []), main]
-            self.report("Succeeded" if all(self.run_container(step) == 0 for step in steps) else "Failed")
+            code = 1 if self.deleted.is_set() else self.run_container(main)
+            self.report("Failed" if code else "Succeeded", exit_code=code)
             self.deleted.wait()
         while not self.deleted.is_set():
             code = self.run_container(main)
-            if not self.deleted.wait(1):
+            if not self.deleted.wait(RESTART_DELAY_S):
                 self.runner.problems.append(f"{self.pod.name} exited with {code}")
         self.plane.call(self.path, "DELETE", {"gracePeriodSeconds": 0})
 
@@ -64,6 +69,7 @@ class RunningPod:
             return failures[probe] > 0 and failures[probe] >= container[probe]["failureThreshold"]
 
         while is_running() and not self.deleted.wait(1):
+            self.pod.refresh_volumes()
             is_started = is_started or self.passes(container, "startupProbe")
             if is_started and has_failed("livenessProbe"):
                 return
@@ -87,12 +93,14 @@ class RunningPod:
         finally:
             connection.close()
 
-    def report(self, phase: str, is_started: bool = False) -> None:
+    def report(self, phase: str, is_started: bool = False, exit_code: int | None = None) -> None:
         if self.reported == (phase, is_started, self.is_ready):
             return
         self.reported = (phase, is_started, self.is_ready)
         [main] = self.pod.spec["containers"]
         state = {"name": main["name"], "image": main["image"], "imageID": "", "restartCount": self.starts - 1}
+        if exit_code is not None:
+            state["state"] = {"terminated": {"exitCode": exit_code}}
         status = {
             "phase": phase,
             "conditions": [{"type": "Ready", "status": str(self.is_ready)}],
@@ -108,6 +116,8 @@ class PodRunner:
         self.plane, self.network = plane, network
         self.pods: dict[str, RunningPod] = {}
         self.problems: list[str] = []
+        # New pods whose names start with one of these stay pending.
+        self.held: tuple[str, ...] = ()
         self.in_background(self.watch)
 
     def in_background(self, work: Callable[[], None]) -> None:

@@ -1,8 +1,10 @@
 """One Helm release of the chart, and clients that write to it."""
 
 import json
+import subprocess
 import threading
 import time
+from pathlib import Path
 from typing import Any
 
 from control_plane import run, until
@@ -13,6 +15,17 @@ CHART = "deploy/helm/meridian"
 # Each write has its own key, so that a batch reaches every shard of a keyspace with high probability.
 BATCH_WRITES = 20
 
+ZONES = ["a", "b", "c"]
+STARTED = time.monotonic()
+
+
+def passed(what: str) -> None:
+    print(f"{time.monotonic() - STARTED:5.0f} s  {what}", flush=True)
+
+
+def zones(*sizes: int) -> list[dict[str, object]]:
+    return [{"name": name, "nodes": size} for name, size in zip(ZONES, sizes, strict=False)]
+
 
 class Release:
     """A release of the cluster `m` in its own namespace, with the smallest supported memory limit."""
@@ -22,11 +35,29 @@ class Release:
         self.values = {"resources": {"requests": {"memory": "512Mi"}, "limits": {"memory": "512Mi"}}, **values}
         self.plane.create_namespace(namespace)
 
-    def apply(self, **values: Any) -> None:
+    def apply(self, chart: str = CHART, **values: Any) -> None:
         self.values |= values
-        self.revision += 1
-        command = ["helm", "upgrade", "--install", "m", CHART, f"--namespace={self.namespace}", "--values=-"]
-        run(*command, text=json.dumps(self.values))
+        command = ["helm", "upgrade", "--install", "m", chart, f"--namespace={self.namespace}", "--values=-", "--output=json"]
+        self.revision = json.loads(run(*command, text=json.dumps(self.values)))["version"]
+
+    def expect_rejected(self, message: str, *flags: str, **values: Any) -> None:
+        command = ["helm", "upgrade", "m", CHART, f"--namespace={self.namespace}", "--values=-", *flags]
+        done = subprocess.run(command, input=json.dumps(self.values | values), capture_output=True, text=True, check=False, timeout=300)
+        assert done.returncode and message in done.stderr, done
+
+    def roll_back(self, revision: int) -> None:
+        """The objects of a rollback are those of the earlier revision, so the status names that one."""
+        run("helm", "rollback", "m", str(revision), f"--namespace={self.namespace}")
+        self.values = json.loads(run("helm", "get", "values", "m", f"--namespace={self.namespace}", "--output=json"))
+        self.revision = revision
+
+    def create_claim(self, name: str) -> None:
+        spec = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
+        claim = {"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": name}, "spec": spec}
+        self.kubectl("create", "--filename=-", text=json.dumps(claim))
+
+    def volume(self, claim: str) -> Path:
+        return self.plane.work / "volumes" / self.plane.get(self.namespace, f"persistentvolumeclaims/{claim}")["metadata"]["uid"]
 
     def uninstall(self) -> None:
         run("helm", "uninstall", "m", f"--namespace={self.namespace}")
@@ -45,6 +76,11 @@ class Release:
 
     def await_complete(self) -> None:
         self.await_status(f"revision {self.revision} is complete")
+
+    def await_applied(self) -> None:
+        """Waits without the revision, as the manual describes for `helm template`."""
+        wanted = self.kubectl("get", "deploy/m-controller", "--output=jsonpath={.metadata.annotations.meridian/release-hash}")
+        until("the values", lambda: self.status() and self.plane.get(self.namespace, "configmaps/m-state")["data"].get("applied") == wanted, 900)
 
     def kv(self, *arguments: str) -> str:
         """Runs kv as `kubectl exec deploy/m-controller` would."""
