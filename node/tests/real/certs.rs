@@ -25,7 +25,7 @@ impl TestCa {
 
     pub(crate) fn new(dir: &Path) -> Self {
         std::fs::create_dir_all(dir).unwrap();
-        let expires_at = SystemTime::now() + HOUR;
+        let expires_at = SystemTime::now() + 24 * HOUR;
         Self {
             dir: dir.to_owned(),
             authority: CertAuthority::create(dir, "test", expires_at).unwrap(),
