@@ -1,4 +1,7 @@
-"""A cluster of kv-node processes on loopback addresses of its own."""
+"""A cluster of kv-node processes on loopback addresses of its own.
+
+Other checks import this file as `conformance.cluster`, so it must not import the modules beside it.
+"""
 
 import random
 import signal
@@ -11,9 +14,9 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
-from balancer import start_balancer
-
 CLIENT_PORT, PEER_PORT, METRICS_PORT, REDIS_PORT, CONSOLE_PORT, BACKEND_PORT, BALANCER_PORT = PORTS = range(7400, 7407)
+# For each mode, HAProxy's name for it and the options of both sides. In HTTP/2 mode, it picks a node for every call.
+BALANCER_MODES = {"tcp": ("tcp", ""), "http2": ("http", "proto h2")}
 
 
 @dataclass(frozen=True)
@@ -63,6 +66,18 @@ def free_subnet(hosts: int) -> str:
             continue
         return subnet
     raise OSError("found no loopback subnet with free ports")
+
+
+def start_balancer(mode: str, address: str, backends: list[str], health_port: int, directory: Path) -> subprocess.Popen:
+    """Starts an HAProxy in front of `backends`."""
+    name, protocol = BALANCER_MODES[mode]
+    lines = ["global", "maxconn 2000", "listen meridian", f"mode {name}", f"bind {address} {protocol}", "balance roundrobin"]
+    lines += ["timeout connect 1s", "timeout client 1h", "timeout server 1h", "option redispatch 1", "option httpchk GET /readyz"]
+    lines += [f"default-server check port {health_port} check-proto h1 inter 1s fall 2 rise 1"]
+    lines += [f"server n{number} {backend} {protocol}" for number, backend in enumerate(backends, 1)]
+    (directory / "haproxy.cfg").write_text("\n".join(lines) + "\n")
+    with open(directory / "haproxy.log", "a") as log:
+        return subprocess.Popen(["haproxy", "-f", "haproxy.cfg"], cwd=directory, stdout=log, stderr=log)
 
 
 class Cluster:
