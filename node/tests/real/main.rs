@@ -92,6 +92,8 @@ mod redis_rejections;
 #[cfg(test)]
 mod redis_scripts;
 #[cfg(test)]
+mod redis_siblings;
+#[cfg(test)]
 mod reflection;
 #[cfg(test)]
 mod rejections;

@@ -208,7 +208,16 @@ async fn users_log_in_and_are_limited_by_their_roles() {
     assert!(error.starts_with("-WRONGPASS "), "{error}");
     assert_eq!(client.request("auth alice secret"), "+OK");
     assert_eq!(client.request("get a"), "1");
-    for line in ["set a 2", "incr a", "append a 2", "del a", "flushdb"] {
+    assert!(client.request("kv.get a").contains("value 1 "));
+    for line in [
+        "set a 2",
+        "incr a",
+        "append a 2",
+        "del a",
+        "flushdb",
+        "kv.put a 2 context ''",
+        "kv.del a context ''",
+    ] {
         let denied = client.request(line);
         assert!(denied.starts_with("-NOPERM "), "{line}: {denied}");
     }

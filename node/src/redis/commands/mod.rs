@@ -13,6 +13,7 @@ mod floats;
 mod hashes;
 mod keys;
 mod set;
+mod siblings;
 mod strings;
 #[cfg(test)]
 mod tests;
@@ -30,6 +31,7 @@ pub(super) use collections::{
 use collections::{list_search, lists, multi_pop, pop_without_blocking, score_aggregation, sets};
 pub(super) use hashes::field_pairs;
 pub(super) use set::{SetCondition, SetOptions};
+pub(super) use siblings::{SiblingCommand, siblings_reply};
 
 /// The implementation of a command that reads or writes keys. It accesses them through the
 /// transaction's private copy, the `TxnOverlay`.
@@ -123,6 +125,7 @@ pub(super) enum StandaloneCommand {
     Reset,
     Scan,
     Select,
+    Siblings(SiblingCommand),
     Wait,
 }
 
@@ -155,6 +158,14 @@ const fn data(name: &'static str, arity: i64, keys: KeySpec, run: CommandFn) -> 
 /// Returns the entry of a [`MemberCommand`].
 const fn members(name: &'static str, arity: i64) -> CommandSpec {
     data(name, arity, KeySpec::First, collections::run)
+}
+
+const fn sibling(name: &'static str, arity: i64, command: SiblingCommand) -> CommandSpec {
+    other(
+        name,
+        arity,
+        CommandHandler::Standalone(StandaloneCommand::Siblings(command)),
+    )
 }
 
 const fn other(name: &'static str, arity: i64, handler: CommandHandler) -> CommandSpec {
@@ -260,6 +271,9 @@ pub(super) static ALL: &[CommandSpec] = &[
         2,
         CommandHandler::Standalone(StandaloneCommand::Keys),
     ),
+    sibling("kv.del", -2, SiblingCommand::Delete),
+    sibling("kv.get", -2, SiblingCommand::Get),
+    sibling("kv.put", -3, SiblingCommand::Put),
     members("lindex", 3),
     data("linsert", 5, KeySpec::First, list_search::linsert),
     members("llen", 2),

@@ -27,7 +27,7 @@ pub(super) struct CommandSummary<'a> {
 /// Returns whether a command accesses data. Only those are limited and sampled. The commands of a
 /// transaction count as they are queued, because a rejected `EXEC` would leave the connection inside `MULTI`.
 fn accesses_data(name: &[u8]) -> bool {
-    use StandaloneCommand::{Dbsize, Flushall, Flushdb, Keys, Scan};
+    use StandaloneCommand::{Dbsize, Flushall, Flushdb, Keys, Scan, Siblings};
 
     commands::lookup(name).is_some_and(|spec| {
         matches!(
@@ -35,7 +35,9 @@ fn accesses_data(name: &[u8]) -> bool {
             CommandHandler::Data(..)
                 | CommandHandler::Script(ScriptCommand::Eval { .. })
                 | CommandHandler::Multi(MultiCommand::Watch)
-                | CommandHandler::Standalone(Dbsize | Flushall | Flushdb | Keys | Scan)
+                | CommandHandler::Standalone(
+                    Dbsize | Flushall | Flushdb | Keys | Scan | Siblings(_)
+                )
         )
     })
 }
@@ -85,6 +87,7 @@ impl RedisSession {
                     .collect()
             }
             CommandHandler::Multi(_) => args.iter().skip(1).take(SAMPLE_KEYS_MAX).collect(),
+            CommandHandler::Standalone(StandaloneCommand::Siblings(_)) => vec![args.get(1)?],
             CommandHandler::Local(_)
             | CommandHandler::Subscribe(..)
             | CommandHandler::Standalone(_) => Vec::new(),

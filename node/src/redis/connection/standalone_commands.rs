@@ -1,16 +1,17 @@
 //! Commands that cannot be part of a transaction, because they act on the connection or on an
-//! entire keyspace.
+//! entire keyspace, or have a consistency level of their own.
 
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
+use meridian_proto::kv::v1 as kv;
 
 use super::session::RedisSession;
 use crate::limits::REDIS_KEYS_BYTES_MAX;
 use crate::redis::backend::KeyspaceClient;
 use crate::redis::backend::scan::KeyListing;
-use crate::redis::backend::wait;
-use crate::redis::commands::StandaloneCommand;
+use crate::redis::backend::wait::{self, LastWrite};
+use crate::redis::commands::{CommandArgs, SiblingCommand, StandaloneCommand, siblings_reply};
 use crate::redis::protocol::reply::{Reply, RespVersion};
 use crate::redis::protocol::{arguments, errors};
 
@@ -28,6 +29,9 @@ impl RedisSession {
             StandaloneCommand::Select => self.select(arg(1))?,
             StandaloneCommand::Auth => self.log_in(args).await?,
             StandaloneCommand::Hello => return self.hello(args).await,
+            StandaloneCommand::Siblings(command) => {
+                return Box::pin(self.run_sibling_command(command, args)).await;
+            }
             StandaloneCommand::Scan => {
                 let page = self.backend().scan(args, &self.frontend.cursors, 1).await;
                 return page.map(KeyListing::into_scan_reply);
@@ -68,6 +72,30 @@ impl RedisSession {
             }
         }
         Ok(Reply::OK)
+    }
+
+    async fn run_sibling_command(
+        &mut self,
+        command: SiblingCommand,
+        args: &[Bytes],
+    ) -> Result<Reply, Reply> {
+        let backend = self.backend();
+        let op = command.parse(
+            CommandArgs(args),
+            self.frontend.now_ms(),
+            backend.mirror_read_level(),
+        )?;
+        let result = backend.execute_one(op.clone()).await;
+
+        // A write that missed its level is stored, so `WAIT` must not refer to an earlier one.
+        if result
+            .as_ref()
+            .is_err_and(|error| error.effect() != kv::Effect::None)
+        {
+            self.record_writes();
+        }
+        LastWrite::record(&mut self.last_write, LastWrite::from_result(&op, &result));
+        Ok(siblings_reply(result))
     }
 
     fn select(&mut self, database: &Bytes) -> Result<(), Reply> {

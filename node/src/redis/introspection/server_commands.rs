@@ -113,7 +113,8 @@ pub(in crate::redis) fn subcommand_error(
 /// last, step).
 fn describe_command(spec: &commands::CommandSpec) -> Reply {
     let (first, last, step) = match spec.handler {
-        CommandHandler::Data(KeySpec::First | KeySpec::FirstAndCounted, _) => (1, 1, 1),
+        CommandHandler::Data(KeySpec::First | KeySpec::FirstAndCounted, _)
+        | CommandHandler::Standalone(commands::StandaloneCommand::Siblings(_)) => (1, 1, 1),
         CommandHandler::Data(KeySpec::FirstTwo, _) => (1, 2, 1),
         CommandHandler::Data(KeySpec::All, _)
         | CommandHandler::Multi(commands::MultiCommand::Watch) => (1, -1, 1),

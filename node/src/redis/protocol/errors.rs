@@ -23,8 +23,8 @@ use crate::limits::REDIS_SCRIPT_MEMORY_MAX;
 
 pub(in crate::redis) fn conflict(versions: usize) -> Reply {
     Reply::error(format!(
-        "CONFLICT the key has {versions} conflicting versions that were written concurrently in different zones. Overwrite it, \
-         resolve it (kv resolve KEY), or switch the keyspace to last-writer-wins (kv keyspace alter KEYSPACE --conflicts newest)"
+        "CONFLICT the key has {versions} conflicting versions that were written concurrently. Read them with KV.GET and write \
+         their merge with KV.PUT, overwrite the key, resolve it (kv resolve KEY), or switch the keyspace to last-writer-wins (kv keyspace alter KEYSPACE --conflicts newest)"
     ))
 }
 

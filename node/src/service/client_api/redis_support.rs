@@ -88,6 +88,7 @@ impl ShardOp {
     /// on a value that no key has.
     pub(crate) fn without_value(mut self) -> Self {
         if let Self::ChangeFields(kv::ChangeFields { key, op_id, .. })
+        | Self::Delete(kv::Delete { key, op_id, .. })
         | Self::ChangeMembers(kv::ChangeMembers { key, op_id, .. }) = self
         {
             self = Self::Put(kv::Put {
@@ -98,6 +99,7 @@ impl ShardOp {
         }
         if let Self::Put(put) = &mut self {
             put.value = Vec::new().into();
+            put.context = Vec::new().into();
             put.intent = kv::Intent::IfValue.into();
             put.expected = put
                 .op_id
