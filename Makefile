@@ -43,7 +43,7 @@ BUILD_SHIPPED = $(CARGO_BUILD) $(if $(filter dev,$(PROFILE)),--workspace,-p meri
 .PHONY: setup build binaries all-binaries bench-binaries python image package release
 .PHONY: test build-tests fmt fmt-check clippy lint audit
 .PHONY: swarm swarm-long experiments
-.PHONY: conformance incidents python-check analytics-check grpc-check redis-check console-check
+.PHONY: conformance incidents python-check analytics-check grpc-check examples-check redis-check console-check
 .PHONY: members-check repair-check sites-check space-check drills containers-check chart-check kubernetes-check
 
 ##@ Try Meridian
@@ -172,6 +172,9 @@ analytics-check: ## Run python-check with Spark and Dask as well
 
 grpc-check: binaries ## Run the examples of docs/guides/grpc.md against a temporary cluster
 	@chaos/e2e/grpc-check.sh "$(BIN_DIR)"
+
+examples-check: binaries ## Build the Go and Java carts, and let them merge the writes of a partition
+	@chaos/e2e/examples-check.sh "$(BIN_DIR)"
 
 redis-check: binaries ## Compare replies with Redis, and run Redis libraries and job queues against temporary clusters (PART=clients, PART=queues)
 	@chaos/e2e/redis-check.sh "$(BIN_DIR)"
