@@ -38,15 +38,25 @@ const FRAME_HEADER_BYTES: usize = 5;
 /// log.
 trait AuditTarget: Message + Default {
     fn target(self) -> String;
+
+    /// Describes the permissions or roles that the request gives or takes.
+    fn change(&self) -> Option<String> {
+        None
+    }
 }
 
 macro_rules! audit_targets {
-    ($($request:ident: $binding:ident => $target:expr;)*) => {
+    ($($request:ident: $binding:ident => $target:expr $(, $change:expr)?;)*) => {
         $(impl AuditTarget for pb::$request {
             fn target(self) -> String {
                 let $binding = self;
                 $target
             }
+
+            $(fn change(&self) -> Option<String> {
+                let $binding = self;
+                Some($change)
+            })?
         })*
     };
 }
@@ -73,10 +83,10 @@ audit_targets! {
     RestoreEndRequest: request => format!("keyspace {}", request.keyspace);
     RoleCreateRequest: request => format!("role {}", request.role);
     RoleDeleteRequest: request => format!("role {}", request.role);
-    RoleGrantRequest: request => format!("role {}", request.role);
-    RoleRevokeRequest: request => format!("role {}", request.role);
-    UserCreateRequest: request => format!("user {}", request.user);
-    UserRolesRequest: request => format!("user {}", request.user);
+    RoleGrantRequest: request => format!("role {}", request.role), format_grant(request.grant.as_ref()?);
+    RoleRevokeRequest: request => format!("role {}", request.role), format_grant(request.grant.as_ref()?);
+    UserCreateRequest: request => format!("user {}", request.user), format_roles(&request.roles, &[]);
+    UserRolesRequest: request => format!("user {}", request.user), format_roles(&request.add, &request.remove);
     UserPasswordRequest: request => format!("user {}", request.user);
     UserRevokeRequest: request => format!("user {}", request.user);
     UserDeleteRequest: request => format!("user {}", request.user);
@@ -91,6 +101,25 @@ audit_targets! {
     ZoneBandwidthRequest: request => format_zone_pair(&request.zone, &request.other_zone);
     ZoneRegionRequest: request => format!("zones {}", request.zones.join(" "));
     FaultLossRequest: request => format_zone_pair(&request.from, &request.to);
+}
+
+fn format_grant(grant: &pb::Grant) -> String {
+    let (rights, scope) = (grant.rights.join(","), grant.on.clone().unwrap_or_default());
+    match (scope.all, &scope.prefix[..]) {
+        (true, _) => format!("{rights} on everything"),
+        (false, []) => format!("{rights} on keyspace {}", scope.keyspace),
+        (false, prefix) => format!(
+            "{rights} on keyspace {}, prefix {}",
+            scope.keyspace,
+            prefix.escape_ascii()
+        ),
+    }
+}
+
+fn format_roles(added: &[String], removed: &[String]) -> String {
+    let added = added.iter().map(|role| format!("+{role}"));
+    let removed = removed.iter().map(|role| format!("-{role}"));
+    added.chain(removed).collect::<Vec<_>>().join(" ")
 }
 
 fn format_zone_pair(from: &str, to: &str) -> String {
@@ -108,6 +137,7 @@ pub(super) struct AuditedMethod {
     service: &'static str,
     method: &'static str,
     decode_target: fn(Bytes) -> String,
+    decode_change: fn(Bytes) -> Option<String>,
 }
 
 const fn admin_method<T: AuditTarget>(method: &'static str) -> AuditedMethod {
@@ -121,6 +151,7 @@ const fn audited_method<T: AuditTarget>(
     AuditedMethod {
         service,
         method,
+        decode_change: |message| T::decode(message).ok()?.change(),
         decode_target: |message| {
             T::decode(message).map_or_else(|_malformed| String::new(), T::target)
         },
@@ -198,6 +229,7 @@ where
     };
     let mut payload = message.clone();
     payload.advance(FRAME_HEADER_BYTES.min(payload.len()));
+    let change = (audited.decode_change)(payload.clone());
     let subject = (audited.decode_target)(payload);
     let response = match authorization {
         Ok(()) => {
@@ -209,7 +241,7 @@ where
     let result = result_label(&response);
     let from = remote.map(|remote| remote.address.to_string());
     let what = audited.method;
-    tracing::info!(target: "audit", %who, from, what, on = subject, result);
+    tracing::info!(target: "audit", %who, from, what, on = subject, result, change);
     Ok(response)
 }
 
@@ -240,6 +272,32 @@ fn result_label(response: &Response<Body>) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn grant_is_audited_with_its_permissions_and_scope() {
+        let decode = AuditedMethod::from_path("/admin.v1.Users/RoleGrant")
+            .unwrap()
+            .decode_change;
+        let on = pb::Scope {
+            all: false,
+            keyspace: "orders".into(),
+            prefix: "eu\n".into(),
+        };
+        let grant = Some(pb::Grant {
+            rights: vec!["read".into(), "write".into()],
+            on: Some(on),
+        });
+        let request = pb::RoleGrantRequest {
+            role: "shop".into(),
+            grant,
+        };
+
+        assert_eq!(
+            decode(request.encode_to_vec().into()).unwrap(),
+            "read,write on keyspace orders, prefix eu\\n"
+        );
+        assert_eq!(decode(Bytes::from_static(&[0xff])), None);
+    }
 
     #[test]
     fn admin_changes_are_audited_with_their_target_and_reads_are_not() {

@@ -276,18 +276,10 @@ impl Permissions {
                 format!("{caller} may not {access}: a monitor certificate can only read metrics");
             return Err(self.deny(Some(permission), keyspace, message));
         }
-        let scope_flag = keyspace.map_or_else(
-            || "--all".to_owned(),
-            |keyspace| format!("-k {}", keyspace.name),
-        );
-        let (caller, access, role) = (
-            &self.caller,
-            describe_access(permission, resource),
-            self.suggested_role(),
-        );
-        let mut message = format!(
-            "{caller} may not {access}; to allow it: kv role grant {role} {permission} {scope_flag}"
-        );
+
+        let (caller, access) = (&self.caller, describe_access(permission, resource));
+        let advice = self.narrowest_grant(permission, resource);
+        let mut message = format!("{caller} may not {access}; {advice}");
         let prefixes = self.allowed_prefixes(permission, resource);
         if !prefixes.is_empty() {
             message = format!(
@@ -374,6 +366,46 @@ impl Permissions {
         let metadata = [("right", permission), ("keyspace", keyspace)];
         let metadata = metadata.into_iter().filter(|(_, value)| !value.is_empty());
         metadata.fold(error, |error, (name, value)| error.with(name, value))
+    }
+
+    /// Advises how to allow a denied access and little else. Wide permissions go to the user alone, because
+    /// others may share the user's role.
+    fn narrowest_grant(&self, permission: Permission, resource: ProtectedResource<'_>) -> String {
+        let (user, role) = (self.caller_name(), self.suggested_role());
+        let assign = |role: &str| format!("kv user roles {user} --add {role}");
+
+        let Some(Keyspace { name, .. }) = resource.keyspace() else {
+            return match permission {
+                Permission::Metrics => format!("to allow it: {}", assign("monitor")),
+                Permission::Admin => format!(
+                    "ask an administrator to do it, or give only this user full control: {}",
+                    assign("operator")
+                ),
+                Permission::Read | Permission::Write => format!(
+                    "select one keyspace with -k, and if necessary: kv role grant {role} {permission} -k KEYSPACE"
+                ),
+            };
+        };
+        if permission == Permission::Admin {
+            return format!(
+                "ask an administrator to do it, or allow it to this user alone through a new role: kv role create ROLE && \
+                 kv role grant ROLE admin -k {name} && {}",
+                assign("ROLE")
+            );
+        }
+
+        let needs_all_keys = matches!(
+            resource,
+            ProtectedResource::Keyspace(_) | ProtectedResource::Range(_, ([], _) | (_, None))
+        );
+        let prefix = if needs_all_keys {
+            ""
+        } else {
+            " --prefix PREFIX"
+        };
+        format!(
+            "to allow it for all users of the role: kv role grant {role} {permission} -k {name}{prefix}"
+        )
     }
 
     /// Returns the role to name in a suggested `kv role grant` command. This is the caller's custom
@@ -541,10 +573,54 @@ mod tests {
             Permission::Read,
             ProtectedResource::Cluster,
         );
-        assert!(text.contains("kv role grant ROLE read --all"), "{text}");
+        assert!(
+            text.contains("kv role grant ROLE read -k KEYSPACE"),
+            "{text}"
+        );
         let text = app(&["shop"]).require_any().unwrap_err();
         let text = text.to_status().message().to_owned();
         assert!(text.contains("(shop) have no permissions"), "{text}");
+    }
+
+    #[test]
+    fn denial_suggests_the_narrowest_grant() {
+        let orders = keyspace(2, "orders");
+        let app = Permissions {
+            caller: "user app".to_owned(),
+            roles: ["shop".to_owned()].into(),
+            ..Permissions::default()
+        };
+
+        for (permission, resource, advice) in [
+            (
+                Permission::Write,
+                ProtectedResource::Key(&orders, b"k"),
+                "shop write -k orders --prefix PREFIX",
+            ),
+            (
+                Permission::Read,
+                ProtectedResource::Range(&orders, (b"", None)),
+                "shop read -k orders",
+            ),
+            (
+                Permission::Admin,
+                ProtectedResource::Keyspace(&orders),
+                "ROLE admin -k orders && kv user roles app --add ROLE",
+            ),
+            (
+                Permission::Admin,
+                ProtectedResource::Cluster,
+                "kv user roles app --add operator",
+            ),
+            (
+                Permission::Metrics,
+                ProtectedResource::Cluster,
+                "kv user roles app --add monitor",
+            ),
+        ] {
+            let text = denial_message(&app, permission, resource);
+            assert!(text.ends_with(advice) && !text.contains("--all"), "{text}");
+        }
     }
 
     #[test]
