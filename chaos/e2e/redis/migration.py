@@ -135,9 +135,23 @@ def check_tls_and_passwords(stack: ExitStack) -> None:
     url = f"rediss://127.0.0.1:{port}/0"
     assert "--redis-ca" in run(1, "default", url, *tls[:-2])[1]
     assert "--redis-password-file" in run(1, "default", url, *tls)[1]
+    assert "rediss://" in run(1, "default", url.replace("rediss", "redis"))[1]
+    assert "rediss://" in run(1, "default", url.replace("rediss://", "redis://:secret@"))[1]
+    assert "redis://HOST" in run(1, "default", f"127.0.0.1:{port}")[1]
     assert "wrong-word" not in run(1, "default", url.replace("//", "//:wrong-word@"), *tls)[1]
     (copied, _), _ = run(0, "default", url.replace("//", "//reader@"), *tls, "--redis-password-file", "password", "--verify")
     assert copied["imported"] == 1
+
+    source.config_set("tls-cert-file", f"{directory}/ca.crt", "tls-key-file", f"{directory}/ca.key")
+    assert "self-signed" in run(1, "default", url, *tls)[1]
+
+
+def check_pages_without_keys(stack: ExitStack) -> None:
+    source, url = start_redis(stack, "sparse"), f"redis+unix://{directory}/sparse/socket"
+    assert run(0, "default", url)[0][0]["imported"] == 0
+
+    source.eval("for k = 1, 3000 do redis.call('xadd', k, '*', 'a', 1) end redis.call('set', 'only', 1)", 0)
+    assert run(0, "default", url, "--allow-skipped", "stream")[0][0]["imported"] == 1
 
 
 def check_data_files(stack: ExitStack) -> None:
@@ -161,5 +175,6 @@ with Cluster(Topology("one node", ("us-east",), 1), directory, ["copy"]) as clus
     check_copy(source, url)
     check_resume(source, url)
     check_tls_and_passwords(stack)
+    check_pages_without_keys(stack)
     check_data_files(stack)
 print("migration from Redis: ok")

@@ -17,6 +17,42 @@ use crate::password;
 /// The deadline for connecting, and for each reply. Redis pauses for seconds when it forks or deletes a large key.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
+const UNESCAPED_PASSWORD: &str = "a password in a URL must be percent-encoded, with %23 for #, %25 for %, %2F for / and %3F for ?; \
+    or pass it unchanged with --redis-password-file FILE";
+
+/// Parts of error messages in lower case, each with its cause. The Redis library reports these errors only as text.
+const CAUSES: [(&str, &str); 7] = [
+    (
+        "noauth",
+        "pass the password with --redis-password-file FILE",
+    ),
+    ("authentication failed", UNESCAPED_PASSWORD),
+    (
+        "unknownissuer",
+        "the certificate of Redis is self-signed or from a private CA: pass it, or that of the CA, with --redis-ca FILE",
+    ),
+    (
+        "causedasendentity",
+        "the certificate of Redis is self-signed and marked as a CA, so it cannot identify a server. Create it with `openssl req -x509 \
+         -addext basicConstraints=CA:FALSE -addext subjectAltName=DNS:HOST ...` and pass it with --redis-ca FILE, or import an RDB file",
+    ),
+    (
+        "not valid for name",
+        "the host in the URL must be among the certificate's subject alternative names",
+    ),
+    (
+        "unsupportedcertversion",
+        "the certificate of Redis must be of X.509 version 3, with the host as a subject alternative name",
+    ),
+    (
+        "certificaterequired",
+        "pass a client certificate with --redis-cert FILE --redis-key FILE",
+    ),
+];
+
+/// Parts of the errors that a plain connection to a TLS port causes.
+const CLOSED_BY_TLS: [&str; 4] = ["reset by peer", "end of file", "broken pipe", "parse"];
+
 /// The address and credentials of one database of a Redis. Its `Display` form has no password.
 #[derive(Clone)]
 pub(super) struct RedisAddress {
@@ -33,8 +69,12 @@ impl RedisAddress {
                 "invalid Redis URL ({problem}); expected redis://[USER@]HOST[:PORT]/DB"
             ))
         };
+        if has_unescaped_password(url) {
+            return Err(invalid(&UNESCAPED_PASSWORD));
+        }
+
         let parsed = redis::parse_redis_url(url)
-            .ok_or_else(|| invalid(&"special characters in a password must be percent-encoded"))?;
+            .ok_or_else(|| invalid(&"the host or the port is malformed"))?;
         let has_db_parameter = parsed.query_pairs().any(|(name, _)| name == "db");
         let is_unix = parsed.scheme() == "redis+unix";
         if has_db_parameter && !is_unix {
@@ -98,12 +138,18 @@ impl RedisAddress {
     /// Describes an error that occurred while this Redis was read.
     pub(super) fn explain(&self, error: &io::Error) -> String {
         let text = error.to_string();
-        let advice = if text.contains("NOAUTH") {
-            "; pass the password with --redis-password-file FILE"
-        } else if text.contains("UnknownIssuer") {
-            "; pass the CA certificate with --redis-ca FILE"
-        } else {
-            ""
+        let mentions = |part: &str| text.to_lowercase().contains(part);
+        let is_plain = matches!(
+            self.client.get_connection_info().addr(),
+            ConnectionAddr::Tcp(..)
+        );
+
+        let advice = match CAUSES.iter().find(|(part, _)| mentions(part)) {
+            Some((_, cause)) => format!("; {cause}"),
+            None if is_plain && CLOSED_BY_TLS.into_iter().any(mentions) => {
+                "; if this port requires TLS, use rediss:// instead of redis://".to_owned()
+            }
+            None => String::new(),
         };
         format!("cannot read from Redis at {self}: {text}{advice}")
     }
@@ -140,6 +186,15 @@ impl fmt::Display for RedisAddress {
             self.database()
         )
     }
+}
+
+/// Returns whether a character before the `@` ends the host. Part of the password would be taken for the address.
+fn has_unescaped_password(url: &str) -> bool {
+    let rest = url
+        .strip_prefix("redis://")
+        .or_else(|| url.strip_prefix("rediss://"));
+    let credentials = rest.and_then(|rest| rest.rsplit_once('@'));
+    credentials.is_some_and(|(credentials, _)| credentials.contains(['/', '?', '#']))
 }
 
 fn read_certificates(args: &RedisSourceArgs) -> Result<TlsCertificates, Failure> {
@@ -255,6 +310,21 @@ mod tests {
             parse("redis+unix:///run/r.sock?db=0"),
             Ok(("/run/r.sock/0".to_owned(), true))
         );
+    }
+
+    #[test]
+    fn unescaped_password_is_named_and_not_taken_for_the_address() {
+        for url in [
+            "redis://:a#secret@db1/0",
+            "redis://ann:12#secret@db1/0",
+            "rediss://ann:1/secret@db1",
+        ] {
+            let message = parse(url).unwrap_err();
+            assert!(
+                message.contains("percent-encoded") && !message.contains("secret"),
+                "{message}"
+            );
+        }
     }
 
     #[test]

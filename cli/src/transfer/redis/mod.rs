@@ -30,6 +30,23 @@ pub(super) fn as_url(source: &Path) -> Option<&str> {
         .filter(|text| schemes.iter().any(|scheme| text.starts_with(scheme)))
 }
 
+/// Fails if the argument of `kv import` is no file, and looks like the address of a server.
+pub(super) fn reject_bare_address(source: &Path) -> Result<(), Failure> {
+    let text = source.to_string_lossy();
+    let port = text
+        .rsplit_once(':')
+        .and_then(|(_, rest)| rest.split('/').next());
+    let is_address = text.contains("://") || port.is_some_and(|port| port.parse::<u16>().is_ok());
+    if !is_address || source.exists() {
+        return Ok(());
+    }
+
+    // The argument is not repeated, because it may contain a password.
+    Err(Failure::other(
+        "the source is not a file, and looks like an address without the scheme of Redis; use redis://HOST:PORT/DB, or rediss:// for TLS",
+    ))
+}
+
 pub(super) async fn import(app: &mut App<'_>, args: &ImportArgs, url: &str) -> CommandResult {
     check_options(args)?;
     let address = RedisAddress::new(url, &args.redis)?;
