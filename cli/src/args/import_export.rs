@@ -170,6 +170,12 @@ pub(crate) struct ParseArgs {
     /// Import values that are JSON objects, arrays or null as JSON text
     #[arg(long)]
     pub(crate) json_values: bool,
+    /// Whether an empty cell without quotes is null, as in PostgreSQL's CSV [default: no]
+    #[arg(long, value_name = "yes|no", value_parser = parse::yes_or_no)]
+    pub(crate) empty_is_null: Option<bool>,
+    /// The arguments that kv is trying as a proposal. Unlike those of the user, they must lose nothing.
+    #[arg(skip)]
+    pub(crate) proposed: Vec<String>,
 }
 
 /// The file format of an export.

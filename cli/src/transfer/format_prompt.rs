@@ -94,6 +94,7 @@ fn print_proposals(app: &mut App<'_>, failure: &Failure, proposals: &[OptionProp
         let object = |one: &OptionProposal| {
             let mut object = import_preview::to_json(&one.source);
             object.insert("command".to_owned(), format_command(app, one).into());
+            object.insert("caveats".to_owned(), one.caveats.clone().into());
             Value::Object(object)
         };
         let mut error_json = json::failure(failure).unwrap_or_default();
@@ -113,6 +114,9 @@ fn print_proposals(app: &mut App<'_>, failure: &Failure, proposals: &[OptionProp
         app.out.note(&format!("\n{number}) {command}"));
         for line in import_preview::short_preview(&proposal.source.findings) {
             app.out.note(&line);
+        }
+        for caveat in &proposal.caveats {
+            app.out.note(&format!("  {caveat}"));
         }
     }
 }

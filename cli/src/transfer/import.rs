@@ -19,6 +19,7 @@ pub(crate) async fn run(app: &mut App<'_>, args: ImportArgs) -> CommandResult {
     if let Some(url) = redis::as_url(&args.file) {
         return Box::pin(redis::import(app, &args, url)).await;
     }
+    redis::reject_bare_address(&args.file)?;
     redis::reject_data_file(app, &args)?;
     if args.redis != RedisSourceArgs::default() {
         return Err(Failure::usage(
@@ -26,6 +27,9 @@ pub(crate) async fn run(app: &mut App<'_>, args: ImportArgs) -> CommandResult {
         ));
     }
     let (source, args) = format_prompt::open_source(app, args).await?;
+    if let Some(warning) = source.null_warning() {
+        app.out.hint(&warning);
+    }
     if args.preview {
         return import_preview::print_full(app, &source);
     }

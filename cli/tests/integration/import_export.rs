@@ -360,7 +360,7 @@ async fn suggested_command_imports_the_previewed_records() {
     let rejected = fixture.kv(2, "import t --preview --if-absent --json").await;
     let rejected: Value = serde_json::from_str(&stderr_text(&rejected)).unwrap();
     let proposals = rejected["proposals"].as_array().unwrap();
-    assert_eq!((proposals.len(), fixture.stored().len()), (3, 0));
+    assert_eq!((proposals.len(), fixture.stored().len()), (2, 0));
     for proposal in proposals {
         let command = proposal["command"].as_str().unwrap();
         assert!(command.contains("--if-absent"), "{command}");

@@ -16,6 +16,7 @@ pub(super) type OptionSuggestion = Vec<CliOption>;
 pub(in crate::transfer) struct Ambiguity {
     pub(in crate::transfer) message: String,
     pub(super) suggestions: Vec<OptionSuggestion>,
+    pub(super) ends_search: bool,
 }
 
 impl Ambiguity {
@@ -23,6 +24,16 @@ impl Ambiguity {
         Self {
             message: message.into(),
             suggestions: Vec::new(),
+            ends_search: false,
+        }
+    }
+
+    /// Describes what a likely reading would lose. Less likely ones are then not tried, because they would
+    /// avoid the error only by misreading the file.
+    pub(super) fn loss(message: impl Into<String>) -> Self {
+        Self {
+            ends_search: true,
+            ..Self::new(message)
         }
     }
 

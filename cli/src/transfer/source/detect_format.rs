@@ -5,7 +5,7 @@ use std::io;
 
 use super::ambiguous_format::Ambiguity;
 use super::decode::TextReader;
-use super::field_mapping::Rules;
+use super::field_mapping::{EmptyCells, Rules};
 use super::json::{self, Json};
 use super::lines::LineReader;
 use super::options::{SourceError, SourceOptions};
@@ -87,6 +87,7 @@ impl DetectedFormat {
                     .is_some_and(|escapes| escapes != (*self == Self::Export)),
             ),
             ("--trim", reading.trim == Some(true)),
+            ("--empty-is-null", reading.empty_is_null == Some(true)),
             ("--formulas", reading.formulas == Some(true)),
         ];
         let of_fields = [
@@ -178,6 +179,14 @@ impl DetectedFormat {
             Self::Json(json) => json.position_unit(),
             Self::Table(_) | Self::Export | Self::Turns | Self::Env => "line",
             Self::Prefixed(_, format) => format.position_unit(),
+        }
+    }
+
+    pub(super) fn empty_cells(&self) -> EmptyCells {
+        match self {
+            Self::Table(table) => table.empty_cells(),
+            Self::Prefixed(_, format) => format.empty_cells(),
+            Self::Json(_) | Self::Export | Self::Turns | Self::Env => EmptyCells::default(),
         }
     }
 

@@ -21,6 +21,12 @@ pub(super) fn is_env_file(sample: &[u8]) -> bool {
     lines.peek().is_some() && lines.all(|line| split_assignment(line).is_some())
 }
 
+/// Returns whether a parsed value has a backslash that python-dotenv, a shell or Java would have decoded.
+pub(super) fn has_foreign_escape(value: &[u8]) -> bool {
+    let is_escape = |pair: &[u8]| matches!(pair, [b'\\', next] if b"\\'\" :=#$u".contains(next));
+    value.ends_with(b"\\") || value.windows(2).any(is_escape)
+}
+
 pub(super) fn read(
     mut lines: LineReader<impl BufRead>,
     sink: &mut EntrySink<'_>,
@@ -106,7 +112,7 @@ fn parse_quoted(text: &str, quote: char) -> Result<String, String> {
     loop {
         match rest.next().ok_or(UNCLOSED_QUOTE)? {
             ch if ch == quote && is_ignored(rest.as_str()) => return Ok(value),
-            ch if ch == quote => return Err("the line has text after the closing quote".to_owned()),
+            ch if ch == quote => return Err("the line has text after the closing quote; to escape a quote, enclose the value in double quotes".to_owned()),
             '\\' if quote == '"' => match rest.next().ok_or(UNCLOSED_QUOTE)? {
                 'n' => value.push('\n'),
                 'r' => value.push('\r'),

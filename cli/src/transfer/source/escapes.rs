@@ -36,6 +36,21 @@ impl BackslashUsage {
         }
         usage
     }
+
+    /// Classifies a CSV field by the escapes of `SELECT INTO OUTFILE`. An escaped delimiter ends the field.
+    pub(super) fn classify_mysql_csv(text: &[u8]) -> Self {
+        let (mut usage, mut rest) = (Self::None, text.iter());
+        while text != b"\\N" && rest.any(|byte| *byte == b'\\') {
+            if rest
+                .next()
+                .is_some_and(|byte| !b"\\\"0,;\r\n".contains(byte))
+            {
+                return Self::Literal;
+            }
+            usage = Self::Ambiguous;
+        }
+        usage
+    }
 }
 
 /// Returns the character that a backslash followed by `letter` represents, or `None` if that is not

@@ -35,11 +35,12 @@ pub(super) fn parse_timestamp(
     let Some(text) = content.scalar_text() else {
         return parse_non_scalar(name, content);
     };
-    let expiry_ms = match text.parse::<u64>() {
-        Ok(number) => to_unix_ms(number),
-        Err(_) if text == "-1" => return Ok(None),
-        Err(_) if text.is_empty() => Some(TIMESTAMP_MAX_MS),
-        Err(_) => match parse_datetime(&text) {
+    let expiry_ms = match parse_decimal(&text) {
+        Some((seconds, ms)) if UNIX_SECONDS.contains(&seconds) => Some(seconds * 1000 + ms),
+        Some((number, _)) => to_unix_ms(number),
+        None if text == "-1" => return Ok(None),
+        None if text.is_empty() => Some(TIMESTAMP_MAX_MS),
+        None => match parse_datetime(&text) {
             Some((local_ms, explicit_offset_ms)) => {
                 let offset_ms = explicit_offset_ms
                     .or(zone_ms)
@@ -59,6 +60,17 @@ pub(super) fn parse_timestamp(
         .ok_or_else(|| invalid_expiry_error(name, &message()))
 }
 
+/// Parses a number that is not negative into its whole part and its thousandths.
+fn parse_decimal(text: &str) -> Option<(u64, u64)> {
+    let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
+    let fraction =
+        Some(fraction).filter(|digits| digits.bytes().all(|byte| byte.is_ascii_digit()))?;
+    Some((
+        whole.parse().ok()?,
+        format!("{fraction:0<3.3}").parse().ok()?,
+    ))
+}
+
 fn to_unix_ms(number: u64) -> Option<u64> {
     let from_seconds = UNIX_SECONDS.contains(&number).then(|| number * 1000);
     from_seconds.or_else(|| UNIX_MILLIS.contains(&number).then_some(number))
@@ -68,9 +80,7 @@ fn missing_zone_error(name: &str, text: &str) -> Ambiguity {
     let message = format!(
         "the timestamp {text:?} in field {name} has no time zone; specify one, for example --time-zone UTC or --time-zone +02:00"
     );
-    Ambiguity::new(message)
-        .or(&["--time-zone", "UTC"])
-        .or(&["--ignore", name])
+    Ambiguity::new(message).or(&["--time-zone", "UTC"])
 }
 
 /// Parses an expiry time that is known to be in milliseconds since the Unix epoch.
@@ -102,11 +112,11 @@ pub(super) fn parse_ttl(
     if text.is_empty() || text == "-1" {
         return Ok(None);
     }
-    let Ok(number) = text.parse::<u64>() else {
+    let Some((number, thousandths)) = parse_decimal(&text) else {
         return Err(invalid_expiry_error(
             name,
             &format!(
-                "field {name} has the value {text:?}, which is not a valid TTL (a whole number, or -1 for no expiry)"
+                "field {name} has the value {text:?}, which is not a valid TTL (a number, or -1 for no expiry)"
             ),
         ));
     };
@@ -114,7 +124,7 @@ pub(super) fn parse_ttl(
     let now_ms = millis(now.unwrap_or_default());
     let is_near = |ms: u64| ms.abs_diff(now_ms) < NEAR_NOW_MS;
     let ttl_ms = match unit {
-        Some(TtlUnit::S) => number.saturating_mul(1000),
+        Some(TtlUnit::S) => number.saturating_mul(1000).saturating_add(thousandths),
         Some(TtlUnit::Ms) => number,
         Some(TtlUnit::Moment) | None => {
             return Err(ambiguous_unit_error(
@@ -124,31 +134,29 @@ pub(super) fn parse_ttl(
             ));
         }
     };
-    if is_near(ttl_ms) {
+    if is_near(ttl_ms) || is_near(number) {
         return Err(ambiguous_unit_error(name, number, true));
     }
     Ok(Some(now_ms.saturating_add(ttl_ms)))
 }
 
 fn ambiguous_unit_error(name: &str, number: u64, may_be_timestamp: bool) -> Ambiguity {
-    let (advice, units) = if may_be_timestamp {
+    let (advice, units): (_, &[&str]) = if may_be_timestamp {
         (
             "which looks like a Unix timestamp instead of a duration; use `--ttl-unit moment` to read the field as the time at which \
              the key expires",
-            ["moment", "ms"],
+            &["moment"],
         )
     } else {
         (
             "which could be seconds or milliseconds; use --ttl-unit s or --ttl-unit ms",
-            ["s", "ms"],
+            &["s", "ms"],
         )
     };
     let message = format!(
         "the TTL field {name} has the value {number}, {advice}, or --ignore {name} to import the records without a TTL"
     );
-    Ambiguity::new(message)
-        .or_each("--ttl-unit", &units)
-        .or(&["--ignore", name])
+    Ambiguity::new(message).or_each("--ttl-unit", units)
 }
 
 fn parse_non_scalar(name: &str, content: &FieldContent<'_>) -> ExpiryResult {
@@ -168,7 +176,7 @@ fn parse_non_scalar(name: &str, content: &FieldContent<'_>) -> ExpiryResult {
 fn invalid_expiry_error(name: &str, message: &str) -> Ambiguity {
     let message =
         format!("{message}; use --ignore {name} to import the records without an expiry time");
-    Ambiguity::new(message).or(&["--ignore", name])
+    Ambiguity::new(message)
 }
 
 /// Parses a timestamp in RFC 3339 or SQL notation. Returns the local time and, if the text has a

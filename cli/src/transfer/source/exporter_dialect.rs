@@ -60,6 +60,16 @@ pub(super) enum FieldRole {
     Nothing,
 }
 
+impl FieldRole {
+    pub(super) const fn is_ttl(self) -> bool {
+        matches!(self, Self::Ttl | Self::TtlMs)
+    }
+
+    pub(super) const fn is_expiry(self) -> bool {
+        self.is_ttl() || matches!(self, Self::ExpiresAt | Self::ExpiresAtMs)
+    }
+}
+
 /// The meanings of the fields that `kv export` writes, and of other unambiguous field names. The
 /// names are in lower case, without `_`.
 const COMMON_FIELDS: [(&str, FieldRole); 23] = [
@@ -196,8 +206,14 @@ impl ExporterDialect {
 /// The Redis data types whose values are imported as strings. `REDIS_OTHER_TYPES` lists the
 /// remaining types.
 pub(super) static REDIS_STRING_TYPES: [&str; 3] = ["string", "json", "ReJSON-RL"];
-pub(super) static REDIS_OTHER_TYPES: [&str; 7] =
+static REDIS_OTHER_TYPES: [&str; 7] =
     ["hash", "list", "set", "zset", "sortedset", "stream", "none"];
+
+/// Returns the usual spelling of a Redis data type, whose name may be in any case.
+pub(super) fn redis_type(name: &str) -> Option<&'static str> {
+    let mut types = REDIS_STRING_TYPES.into_iter().chain(REDIS_OTHER_TYPES);
+    types.find(|known| known.eq_ignore_ascii_case(name))
+}
 
 #[cfg(test)]
 mod tests {

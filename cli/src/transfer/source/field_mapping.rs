@@ -28,9 +28,20 @@ pub(super) struct Rules {
     pub(super) database: Option<u32>,
     /// Whether an unquoted `NULL` in a table means null, as in the output of `mysql`.
     pub(super) has_null_words: bool,
+    pub(super) empty_is_null: bool,
+    /// The empty cells of a table, unless the options say what they mean.
+    pub(super) empty_cells: EmptyCells,
+    proposed: Vec<String>,
 }
 
-/// Omits the last four fields while they are unset, so that resume files without them still match.
+/// The kinds of empty cells in a table. PostgreSQL quotes an empty string, and writes nothing for a null.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct EmptyCells {
+    pub(super) has_quoted: bool,
+    pub(super) has_unquoted: bool,
+}
+
+/// Omits the fields from `row` on while they are unset, so that resume files without them still match.
 impl fmt::Debug for Rules {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut form = f.debug_struct("Rules");
@@ -49,6 +60,9 @@ impl fmt::Debug for Rules {
                 .field("key_separator", &self.key_separator)
                 .field("database", &self.database)
                 .field("has_null_words", &self.has_null_words);
+        }
+        if self.empty_is_null {
+            form.field("empty_is_null", &true);
         }
         form.finish()
     }
@@ -71,6 +85,9 @@ impl Rules {
             key_separator: reading.key_separator.clone(),
             database: reading.database,
             has_null_words: false,
+            empty_is_null: reading.empty_is_null == Some(true),
+            empty_cells: EmptyCells::default(),
+            proposed: reading.proposed.clone(),
         }
     }
 
@@ -109,15 +126,22 @@ impl Rules {
         Self {
             json_values: self.json_values,
             nulls: self.nulls,
+            proposed: self.proposed.clone(),
             ..Self::default()
         }
     }
 
-    pub(super) fn with_null_words(self, has_null_words: bool) -> Self {
+    pub(super) fn with_table_nulls(self, has_null_words: bool, empty_cells: EmptyCells) -> Self {
         Self {
             has_null_words,
+            empty_cells,
             ..self
         }
+    }
+
+    /// Returns whether `option` comes from a proposal, and not from the user.
+    pub(super) fn is_proposed(&self, option: &str) -> bool {
+        self.proposed.iter().any(|proposed| proposed == option)
     }
 
     /// Returns whether `--ignore` names this field.
@@ -159,14 +183,13 @@ impl Rules {
         if self.ignores(name) && role != Some(FieldRole::Deleted) {
             return Some(FieldRole::Nothing);
         }
+
+        let is_guess = self.is_proposed("--key") || self.is_proposed("--value");
+        let unselected = (!is_guess).then_some(FieldRole::Nothing);
         match role {
-            Some(FieldRole::Key | FieldRole::KeyBase64) if self.key.is_some() => {
-                Some(FieldRole::Nothing)
-            }
-            Some(FieldRole::Value | FieldRole::ValueBase64) if self.value.is_some() => {
-                Some(FieldRole::Nothing)
-            }
-            None if self.has_selection() => Some(FieldRole::Nothing),
+            Some(FieldRole::Key | FieldRole::KeyBase64) if self.key.is_some() => unselected,
+            Some(FieldRole::Value | FieldRole::ValueBase64) if self.value.is_some() => unselected,
+            None if self.has_selection() => unselected,
             role => role,
         }
     }

@@ -39,6 +39,7 @@ mod header_row;
 mod input;
 mod json;
 mod lines;
+mod lost_metadata;
 mod magic_bytes;
 mod map_fields;
 mod options;
@@ -106,7 +107,15 @@ impl RejectedImportSource {
         let task = tokio::task::spawn_blocking(move || {
             suggested_flags::find_proposals(&input, suggestions, &resolve_options)
         });
-        (self.failure, task.await.unwrap_or_default())
+        let (proposals, obstacle) = task.await.unwrap_or_default();
+
+        let mut failure = self.failure;
+        if let (Failure::Usage(message) | Failure::Other(message), Some(obstacle)) =
+            (&mut failure, obstacle)
+        {
+            *message = format!("{message}.\nNo command is proposed: {obstacle}");
+        }
+        (failure, proposals)
     }
 }
 
@@ -144,6 +153,13 @@ impl ImportSource {
             findings,
             input: rewindable,
         })
+    }
+
+    /// Returns a warning if the file distinguishes nulls from empty text, and the options do not.
+    pub(super) fn null_warning(&self) -> Option<String> {
+        let cells = self.format.empty_cells();
+        (cells.has_quoted && cells.has_unquoted)
+            .then(|| format!("warning: this import {}", proposal_filter::EMPTY_CELLS))
     }
 
     /// Returns the command-line options that explicitly select the detected format and encoding.

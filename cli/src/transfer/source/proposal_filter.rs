@@ -5,6 +5,8 @@ use super::row_keys::is_identifier_name;
 use super::validate::ValidationSummary;
 use crate::args::ParseArgs;
 
+pub(super) const EMPTY_CELLS: &str = "stores empty cells as empty text; if they are NULL, as in PostgreSQL's CSV, add --empty-is-null yes";
+
 /// Returns whether the records that `reading` yields are plausibly the data of the file.
 pub(super) fn is_plausible(source: &ImportSource, reading: &ParseArgs) -> bool {
     let findings = &source.findings;
@@ -39,4 +41,24 @@ pub(super) fn is_plausible(source: &ImportSource, reading: &ParseArgs) -> bool {
         || has_equal_values
         || has_comments
         || has_arbitrary_key)
+}
+
+/// Describes what a proposal leaves out or cannot know, beyond the skipped records that its preview counts.
+pub(super) fn caveats(source: &ImportSource, reading: &ParseArgs) -> Vec<String> {
+    let caveats = [
+        (reading.skip > 0).then(|| format!("leaves out the text before line {}", reading.skip + 1)),
+        reading
+            .until
+            .map(|line| format!("leaves out the text after line {line}")),
+        reading
+            .under
+            .as_ref()
+            .map(|field| format!("leaves out all top-level fields except {field:?}")),
+        source
+            .format
+            .empty_cells()
+            .has_unquoted
+            .then(|| EMPTY_CELLS.to_owned()),
+    ];
+    caveats.into_iter().flatten().collect()
 }

@@ -12,10 +12,10 @@ use bytes::Bytes;
 use meridian_client::collections::CollectionType;
 
 use super::ambiguous_format::Ambiguity;
-use super::exporter_dialect::{ExporterDialect, FieldRole, REDIS_OTHER_TYPES, REDIS_STRING_TYPES};
+use super::exporter_dialect::{ExporterDialect, FieldRole, REDIS_STRING_TYPES, redis_type};
 use super::field_content::{FieldContent, minify_json};
 use super::field_mapping::Rules;
-use super::{collection_members, expiry, map_fields};
+use super::{collection_members, expiry, lost_metadata, map_fields};
 use crate::args::{Base64Fields, Nulls, TtlUnit};
 use crate::transfer::records::{Record, RecordMembers};
 
@@ -77,10 +77,7 @@ impl<'a> RecordBuilder<'a> {
                 Ok(())
             }
             FieldRole::ExpiresAt | FieldRole::ExpiresAtMs | FieldRole::Ttl | FieldRole::TtlMs => {
-                if content.is_null() {
-                    return Ok(());
-                }
-                set_once(&mut self.expiry, name, (role, name.to_owned(), content))
+self.add_expiry(role, name, content)
             }
             FieldRole::Siblings if matches!(content, FieldContent::Nested(_)) => Err(
                 "the record is output of `kv get` or `kv scan`, which cannot be imported; create the file with `kv export`"
@@ -104,9 +101,61 @@ impl<'a> RecordBuilder<'a> {
             FieldRole::Zero => Err(Ambiguity::new(format!(
                 "field {name} contains etcd or Consul metadata that Meridian cannot import (only the value 0 is accepted); use \
                  --ignore {name} to import the records without this field"
-            )).or(&["--ignore", name])),
+            ))),
             FieldRole::Nothing => Ok(()),
         }
+    }
+
+    fn add_expiry(
+        &mut self,
+        role: FieldRole,
+        name: &str,
+        content: FieldContent<'a>,
+    ) -> Result<(), Ambiguity> {
+        let text = content.scalar_text().unwrap_or_default();
+        if content.is_null() || text == "-1" {
+            return Ok(());
+        }
+        if text == "0" && self.rules.is_proposed("--ttl-unit") {
+            return Err(Ambiguity::loss(format!(
+                "field {name} is 0, so the key would expire at once; write -1 for no expiry"
+            )));
+        }
+
+        // Some dumps of Redis have both forms. The absolute time does not depend on the age of the file.
+        let has_other_form = self
+            .expiry
+            .as_ref()
+            .is_some_and(|(earlier, ..)| earlier.is_ttl() != role.is_ttl());
+        if self.dialect == ExporterDialect::Redis && has_other_form {
+            if role.is_ttl() {
+                return Ok(());
+            }
+            self.expiry = None;
+        }
+        set_once(&mut self.expiry, name, (role, name.to_owned(), content))
+    }
+
+    /// Fails if a proposed `--json-values` would turn a collection or its metadata into text.
+    fn check_proposed_json(&self) -> Result<(), Ambiguity> {
+        let Some((FieldContent::Nested(json), _)) = self
+            .value
+            .as_ref()
+            .filter(|_| self.rules.is_proposed("--json-values"))
+        else {
+            return Ok(());
+        };
+        if matches!(
+            self.dialect,
+            ExporterDialect::Map | ExporterDialect::Collection(_)
+        ) || self
+            .redis_type
+            .as_deref()
+            .is_some_and(|kind| !REDIS_STRING_TYPES.contains(&kind))
+        {
+            return Err(Ambiguity::loss(lost_metadata::COLLECTION_AS_TEXT));
+        }
+        lost_metadata::check_json(json)
     }
 
     /// Builds the record. Returns `None` if the import options skip it, because it is marked as
@@ -126,6 +175,8 @@ impl<'a> RecordBuilder<'a> {
         {
             return Ok(None);
         }
+        self.check_proposed_json()?;
+
         let (key_is_base64, value_is_base64) = self.base64_flags();
         let value_is_base64 = value_is_base64 || self.is_base64;
         let expires_at_ms = self.expires_at_ms()?;
@@ -305,12 +356,11 @@ fn not_a_string_error(name: &str, description: &str) -> Ambiguity {
     Ambiguity::new(message).or(&["--json-values"])
 }
 
-/// Returns an error for a field that cannot be interpreted, with a suggestion to `--ignore` it.
+/// Returns an error for a field that cannot be interpreted, which mentions `--ignore`.
 fn ignorable_error(name: &str, message: &str) -> Ambiguity {
     Ambiguity::new(format!(
         "{message}; use --ignore {name} to ignore this field"
     ))
-    .or(&["--ignore", name])
 }
 
 fn set_once<T>(slot: &mut Option<T>, name: &str, content: T) -> Result<(), Ambiguity> {
@@ -332,12 +382,8 @@ fn parse_number(name: &str, content: &FieldContent<'_>) -> Result<u32, Ambiguity
 /// Parses the name of a Redis data type.
 fn parse_redis_type(name: &str, content: &FieldContent<'_>) -> Result<String, Ambiguity> {
     let kind = content.scalar_text().unwrap_or_default();
-    if REDIS_STRING_TYPES
-        .iter()
-        .chain(&REDIS_OTHER_TYPES)
-        .any(|known| *known == kind)
-    {
-        return Ok(kind.into_owned());
+    if let Some(known) = redis_type(&kind) {
+        return Ok(known.to_owned());
     }
     Err(ignorable_error(
         name,

@@ -9,6 +9,7 @@ use super::ambiguous_format::Ambiguity;
 use super::exporter_dialect::{ExporterDialect, FieldRole, common_role};
 use super::field_content::{FieldContent, minify_json};
 use super::field_mapping::Rules;
+use super::lost_metadata;
 use super::record_builder::RecordBuilder;
 use crate::args::{Nulls, RowEncoding};
 use crate::transfer::records::Record;
@@ -30,6 +31,10 @@ pub(super) fn build_row(
             format!("the row has several fields named {name:?}; rename all but one").into(),
         );
     }
+    if rules.is_proposed("--row") {
+        lost_metadata::check_row(&fields, rules)?;
+    }
+
     // Key and metadata go through the builder of ordinary records, so that they mean the same in both.
     let mut builder = RecordBuilder::new(rules, ExporterDialect::Plain);
     builder.add(
@@ -38,16 +43,10 @@ pub(super) fn build_row(
         FieldContent::Text(row_key(&fields, rules)?.into()),
     )?;
     for (name, content) in &fields {
-        let is_expiry = |role: &FieldRole| {
-            matches!(
-                role,
-                FieldRole::Ttl | FieldRole::TtlMs | FieldRole::ExpiresAt | FieldRole::ExpiresAtMs
-            )
-        };
         if rules.drops_marked(name) {
             builder.add(FieldRole::Deleted, name, content.clone())?;
         } else if let Some(role) =
-            common_role(name).filter(|role| is_expiry(role) && rules.ttl_unit.is_some())
+            common_role(name).filter(|role| role.is_expiry() && rules.ttl_unit.is_some())
         {
             builder.add(role, name, content.clone())?;
         }

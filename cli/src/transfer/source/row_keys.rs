@@ -46,22 +46,12 @@ pub(super) fn suggest_rows(mut ambiguity: Ambiguity, names: &[&str], is_table: b
     ambiguity
 }
 
-/// Adds a suggestion to store one field under another, if there are only two, or if their names show which are meant.
+/// Adds a suggestion to store one field under the other, if there are only two.
 pub(super) fn suggest_pair(ambiguity: Ambiguity, names: &[&str]) -> Ambiguity {
-    let ending_with = |suffix: &str| {
-        names
-            .iter()
-            .find(|name| name.to_lowercase().ends_with(suffix))
+    let (key, value) = match names {
+        [value, key] if is_identifier_name(key) && !is_identifier_name(value) => (key, value),
+        [key, value] => (key, value),
+        _ => return ambiguity,
     };
-    let pair = match names {
-        [value, key] if is_identifier_name(key) && !is_identifier_name(value) => Some((key, value)),
-        [key, value] => Some((key, value)),
-        _ => ending_with("key")
-            .or_else(|| ending_with("name"))
-            .zip(ending_with("value")),
-    };
-    match pair {
-        Some((key, value)) => ambiguity.or(&["--key", key]).and(&["--value", value]),
-        None => ambiguity,
-    }
+    ambiguity.or(&["--key", key]).and(&["--value", value])
 }

@@ -7,6 +7,7 @@
 //!
 //! Invariant: the whole input has been validated with exactly the options of each proposal. Running
 //! the proposed command therefore stores the records that were previewed for it.
+//! A proposal drops no field, TTL or type, and its caveats name the other parts of the file that it leaves out.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,8 +15,8 @@ use std::sync::Arc;
 use super::ImportSource;
 use super::ambiguous_format::OptionSuggestion;
 use super::input::RawInput;
-use super::options::SourceOptions;
-use super::proposal_filter::is_plausible;
+use super::options::{SourceError, SourceOptions};
+use super::proposal_filter::{caveats, is_plausible};
 
 /// Maximum number of alternative option sets that are proposed for a rejected file. More would be
 /// too many for a user to compare.
@@ -33,6 +34,7 @@ pub(in crate::transfer) struct OptionProposal {
     /// The command-line arguments that the user must add to import the file in this way.
     pub(in crate::transfer) options: Vec<String>,
     pub(in crate::transfer) source: ImportSource,
+    pub(in crate::transfer) caveats: Vec<String>,
 }
 
 /// A function that returns the `SourceOptions` for the user's command line extended with the given
@@ -44,20 +46,22 @@ pub(in crate::transfer) trait OptionResolver:
 
 impl<F: Fn(&[String]) -> Option<SourceOptions>> OptionResolver for F {}
 
+/// Returns the proposals. If there are none, also returns why the most likely reading is not one.
 pub(super) fn find_proposals(
     input: &Arc<RawInput>,
     suggestions: Vec<OptionSuggestion>,
     resolve: &impl OptionResolver,
-) -> Vec<OptionProposal> {
+) -> (Vec<OptionProposal>, Option<String>) {
     let attempts = (SEARCH_BYTES_MAX / input.available_bytes().max(1))
         .clamp(*ATTEMPTS.start(), *ATTEMPTS.end());
     let mut queue = UntriedParseOptions::default();
     queue.add(0, &[], suggestions, resolve);
     let mut found: Vec<OptionProposal> = Vec::new();
     let mut row_encodings = Vec::new();
-    let mut attempted = 0;
+    let (mut attempted, mut obstacle) = (0, None);
+
     while attempted < attempts {
-        let Some(((rank, _), (options, resolved))) = queue.by_rank.pop_first() else {
+        let Some(((rank, _), (options, mut resolved))) = queue.by_rank.pop_first() else {
             break;
         };
         // The first key that works is the most likely one, and others would only differ in it.
@@ -69,15 +73,29 @@ pub(super) fn find_proposals(
             continue;
         }
         attempted += 1;
+        resolved.reading.proposed.clone_from(&options);
         match ImportSource::analyze(Arc::clone(input), &resolved) {
             Ok(source)
                 if is_plausible(&source, &resolved.reading) && is_distinct(&source, &found) =>
             {
                 row_encodings.extend(resolved.reading.row);
-                found.push(OptionProposal { options, source });
+                found.push(OptionProposal {
+                    options,
+                    caveats: caveats(&source, &resolved.reading),
+                    source,
+                });
             }
             Ok(_) => {}
-            Err(error) => queue.add(rank, &options, error.into_suggestions(), resolve),
+            Err(SourceError::Io(error)) => obstacle = obstacle.or_else(|| Some(error.to_string())),
+            Err(SourceError::Ambiguous(error) | SourceError::Malformed(error)) => {
+                if rank == 0 || error.ends_search {
+                    obstacle = Some(format!("with `{}`, {}", options.join(" "), error.message));
+                }
+                if error.ends_search {
+                    break;
+                }
+                queue.add(rank, &options, error.suggestions, resolve);
+            }
         }
         if found.len() == PROPOSALS_MAX {
             break;
@@ -92,7 +110,8 @@ pub(super) fn find_proposals(
                 .any(|option| option == "--json-values")
         });
     }
-    found
+    let obstacle = obstacle.filter(|_| found.is_empty());
+    (found, obstacle)
 }
 
 fn is_distinct(source: &ImportSource, found: &[OptionProposal]) -> bool {

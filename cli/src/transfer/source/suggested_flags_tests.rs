@@ -48,7 +48,10 @@ pub(super) async fn preview_or_propose(content: &[u8], given: &str) -> Result<St
         Err(rejected) => rejected,
     };
     let mut proposals = Vec::new();
-    for OptionProposal { options, source } in rejected.with_proposals(resolve.clone()).await.1 {
+    for OptionProposal {
+        options, source, ..
+    } in rejected.with_proposals(resolve.clone()).await.1
+    {
         let reopened = ImportSource::open(file.path(), resolve(&options).unwrap()).await;
         assert_eq!(
             reopened.ok().as_ref().map(format_records),
@@ -65,7 +68,7 @@ pub(super) async fn preview_or_propose(content: &[u8], given: &str) -> Result<St
 
 #[tokio::test]
 async fn intended_options_are_proposed_first() {
-    let cases: [(&[u8], &str); 15] = [
+    let cases: [(&[u8], &str); 14] = [
         (
             b"option_name\toption_value\nsite\tx\n",
             "--header yes: site=x",
@@ -93,10 +96,6 @@ async fn intended_options_are_proposed_first() {
         (
             b"key,value\na,1\n\nStock\nkey,value\nb,2\n",
             "--until 2: a=1",
-        ),
-        (
-            b"/shop/db\ndb1\n/shop/none\n\n",
-            "--format turns: /shop/db=db1 /shop/none=",
         ),
         (b"a|1\nb|2\n", "--delimiter | --header no: a=1 b=2"),
         (
@@ -182,4 +181,120 @@ async fn unambiguous_file_is_accepted_without_proposals() {
             Ok(stored)
         );
     }
+}
+
+async fn rejection(content: &str) -> (String, Vec<OptionProposal>) {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(file.path(), content).unwrap();
+    let opened = ImportSource::open(file.path(), SourceOptions::default()).await;
+    let (failure, proposals) = opened
+        .err()
+        .expect(content)
+        .with_proposals(parse_options)
+        .await;
+    (crate::human_format::failure_reason(&failure), proposals)
+}
+
+#[tokio::test]
+async fn lossy_reading_is_explained_instead_of_proposed() {
+    for (content, explanation) in [
+        (
+            "key,value\nicon,\\N\npath,\"C:\\\\temp\"\n",
+            "mysql --batch",
+        ),
+        ("\"path\",\"C:\\\\temp\"\n\"b\",\"2\"\n", "mysql --batch"),
+        ("key,value\nmotto,\"say \\\"hi\\\"\"\n", "mysql --batch"),
+        ("\"motto\",\"say \\\"hi\\\"\"\n", "mysql --batch"),
+        ("a,1\nb,x\\,y\n", "mysql --batch"),
+        ("/motd\none\ntwo\nthree\n/port\n1\n", "-w json"),
+        ("/hosts\na,b\n", "-w json"),
+        ("DIR='C:\\\\new'\nB=1\n", "JSON object"),
+        ("A='it\\'s'\nB=1\n", "double quotes"),
+        ("id,name,ttl\n1,a,60\n2,b,70\n", "never expire"),
+        ("key,value,ttl\na,1,0\nb,2,70\n", "expire at once"),
+        ("key,value,ttl\na,1,1h\n", "without an expiry time"),
+        (r#"{"a":{"value":"1","ttl":60}}"#, "never expire"),
+        (
+            r#"{"0":{"a":{"type":"hash","value":{"f":"v"}}}}"#,
+            "stored as text",
+        ),
+        (
+            r#"{"Key":"a","Type":"Hash","Value":{"f":"v"}}"#,
+            "stored as text",
+        ),
+        (
+            r#"{"key":"YQ==","create_revision":2,"mod_revision":3,"lease":7}"#,
+            "--ignore lease",
+        ),
+    ] {
+        let (message, proposals) = rejection(content).await;
+        let options: Vec<_> = proposals.iter().map(|it| &it.options).collect();
+        assert!(
+            options.is_empty() && message.contains(explanation),
+            "{content}: {options:?} {message}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn every_proposal_keeps_all_fields_and_nulls() {
+    for (content, first) in [
+        (
+            "id,name,note\n1,,\"\"\n",
+            r#"--key id --row json --empty-is-null yes: 1={"id":"1","name":null,"note":""}"#,
+        ),
+        (
+            r#"[{"id":1,"a":2},{"id":2,"a":3,"note":4}]"#,
+            r#"--key id --row json: 1={"id":1,"a":2} 2={"id":2,"a":3,"note":4}"#,
+        ),
+        (
+            "key,value,note\na,1,x\n",
+            r#"--key key --row json: a={"key":"a","value":"1","note":"x"}"#,
+        ),
+    ] {
+        let proposed = preview_or_propose(content.as_bytes(), "")
+            .await
+            .unwrap_err();
+        assert_eq!(proposed[0], first);
+        assert!(
+            proposed.iter().all(|it| it.contains("\"note\"")),
+            "{proposed:?}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn proposal_says_what_it_leaves_out() {
+    for (content, caveat) in [
+        ("Stock\nkey,value\na,1\n", "before line 2"),
+        (
+            r#"{"page":1,"data":[{"id":7,"name":"ann"}]}"#,
+            "except \"data\"",
+        ),
+        ("id,name,note\n1,,x\n", "--empty-is-null"),
+    ] {
+        assert!(
+            rejection(content).await.1[0]
+                .caveats
+                .concat()
+                .contains(caveat),
+            "{content}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn redis_dump_keeps_ttls_in_any_notation() {
+    let both = br#"{"s":{"type":"STRING","value":"a","ttl":3599.322,"expireat":4000000000.156}}"#;
+    assert_eq!(preview_or_propose(both, "").await.unwrap(), "s=a!");
+
+    let now_ms = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis();
+    let absolute = format!(r#"{{"key":"h","ttl":{now_ms},"value":{{"f":"v"}},"type":"HASH"}}"#);
+    let (_, proposals) = rejection(&absolute).await;
+    let record = &proposals[0].source.findings.sample[0];
+    assert_eq!(
+        (proposals.len(), record.expires_at_ms.map(u128::from)),
+        (1, Some(now_ms))
+    );
+    assert!(record.fields.is_some());
 }

@@ -6,6 +6,7 @@ use std::ops::ControlFlow;
 use super::ambiguous_format::Ambiguity;
 use super::detect_format::DetectedFormat;
 use super::duplicate_detector::DuplicateDetector;
+use super::env_file::has_foreign_escape;
 use super::input::is_end_of_buffer;
 use super::options::{SourceError, SourceOptions};
 use super::parsed_entry::{ParsedEntry, RecordParseError};
@@ -68,7 +69,14 @@ impl ValidationSummary {
         let mut seen = DuplicateDetector::default();
         // `fatal` rejects the file. `first_error` rejects it only if the file has no valid record.
         let (mut fatal, mut first_error) = (None, None);
-        let read = format.read(input.peek_lines()?, &mut |entry| {
+        let is_proposed_env =
+            format.name() == "env" && options.reading.proposed.iter().any(|it| it == "--format");
+        let read = format.read(input.peek_lines()?, &mut |mut entry| {
+            if is_proposed_env && matches!(&entry.record, Ok(Some(record)) if has_foreign_escape(&record.value)) {
+                let message = "a backslash would be stored, although some programs read it as an escape; export the variables as a JSON object";
+                entry.record = Err(RecordParseError::File(Ambiguity::loss(message)));
+            }
+
             let (number, position) = (entry.number, format.position_unit());
             let Some(parse_error) = findings.add(entry, &mut seen) else {
                 return ControlFlow::Continue(());

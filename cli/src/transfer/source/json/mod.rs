@@ -188,7 +188,7 @@ impl Json {
         let role = role.filter(|role| matches!(role, FieldRole::Nothing | FieldRole::Zero));
         let role = role.ok_or_else(|| {
             let message = format!("the etcd output has an unknown top-level field {name}; use --ignore {name} to ignore this field");
-            Ambiguity::new(message).or(&["--ignore", name])
+            Ambiguity::new(message)
         })?;
         let added = RecordBuilder::new(&self.rules, ExporterDialect::Etcd).add(
             role,
@@ -200,7 +200,7 @@ impl Json {
                 "the etcd output may be incomplete: its field {name} indicates that etcd did not return all matching keys; use \
                  --ignore {name} to import only the keys in the file"
             );
-            Ambiguity::new(message).or(&["--ignore", name])
+            Ambiguity::new(message)
         })
     }
 

@@ -7,7 +7,7 @@ use serde_json::value::RawValue;
 use crate::transfer::records::Record;
 use crate::transfer::source::ambiguous_format::Ambiguity;
 use crate::transfer::source::exporter_dialect::{
-    ExporterDialect, FieldRole, REDIS_OTHER_TYPES, REDIS_STRING_TYPES, common_role,
+    ExporterDialect, FieldRole, common_role, redis_type,
 };
 use crate::transfer::source::field_content::FieldContent;
 use crate::transfer::source::field_mapping::Rules;
@@ -83,7 +83,7 @@ impl<'a> JsonObject<'a> {
                     .any(|name| rules.role(name, ExporterDialect::Plain).is_none())
         };
         record.map_err(|error| {
-            if is_row && key.is_none() && has_other_fields() {
+            if is_row && !error.ends_search && key.is_none() && has_other_fields() {
                 self.with_row_suggestions(error)
             } else {
                 error
@@ -91,7 +91,7 @@ impl<'a> JsonObject<'a> {
         })
     }
 
-    /// Adds suggestions to store whole objects to `error`, ahead of those that it has, which drop fields.
+    /// Adds suggestions to store whole objects to `error`, ahead of those that it has.
     fn with_row_suggestions(&self, error: Ambiguity) -> Ambiguity {
         let names: Vec<_> = self.names().collect();
         let message = format!(
@@ -143,7 +143,7 @@ impl<'a> JsonObject<'a> {
             let message = format!(
                 "the record has unknown fields ({unknown}); use --ignore {unknown} to import the records without them"
             );
-            return Err(Ambiguity::new(message).or(&["--ignore", &unknown]));
+            return Err(Ambiguity::new(message));
         }
         builder.build()
     }
@@ -185,12 +185,7 @@ impl<'a> JsonObject<'a> {
 
     /// Returns the field `type`, if it names a Redis data type.
     pub(super) fn redis_type(&self) -> Option<&str> {
-        let name = self.field("type")?.trim_matches('"');
-        REDIS_STRING_TYPES
-            .iter()
-            .chain(&REDIS_OTHER_TYPES)
-            .any(|known| *known == name)
-            .then_some(name)
+        redis_type(self.field("type")?.trim_matches('"'))
     }
 
     /// Returns the JSON text of a field.

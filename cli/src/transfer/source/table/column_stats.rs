@@ -4,6 +4,7 @@ use std::io;
 
 use crate::transfer::source::csv::{Field, Row, RowReader, Writing};
 use crate::transfer::source::escapes::BackslashUsage;
+use crate::transfer::source::field_mapping::EmptyCells;
 use crate::transfer::source::header_row::{HeaderDetector, is_header_like};
 use crate::transfer::source::input::is_end_of_buffer;
 use crate::transfer::source::rewindable_input::RewindableInput;
@@ -30,6 +31,10 @@ pub(super) struct TableStats {
     pub(super) has_literal_quote: bool,
     pub(super) has_doubled_quote: bool,
     pub(super) backslashes: BackslashUsage,
+    pub(super) mysql_backslashes: BackslashUsage,
+    /// Whether any field is an unquoted `\N`.
+    pub(super) has_null_marker: bool,
+    pub(super) empty_cells: EmptyCells,
     /// Whether any field after the first of its row is an unquoted `NULL`.
     pub(super) has_null_word: bool,
     /// Whether any field ends with an unpaired backslash, as where MySQL has escaped a tab or a line break.
@@ -152,6 +157,12 @@ impl TableStats {
                 == 1;
             self.has_literal_quote |= !field.is_quoted && field.text.starts_with(b"\"");
             self.backslashes = self.backslashes.max(BackslashUsage::classify(&field.text));
+            self.mysql_backslashes = self
+                .mysql_backslashes
+                .max(BackslashUsage::classify_mysql_csv(&field.text));
+            self.has_null_marker |= !field.is_quoted && field.text == b"\\N";
+            self.empty_cells.has_quoted |= field.is_quoted && field.text.is_empty();
+            self.empty_cells.has_unquoted |= !field.is_quoted && field.text.is_empty();
         }
         self.has_doubled_quote |= row.has_doubled_quote;
         if self.first_rows.len() < SAMPLE_ROWS {

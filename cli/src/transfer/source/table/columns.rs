@@ -11,7 +11,7 @@ use crate::transfer::source::ambiguous_format::Ambiguity;
 use crate::transfer::source::csv::{Field, Row};
 use crate::transfer::source::exporter_dialect::{ExporterDialect, FieldRole};
 use crate::transfer::source::field_mapping::Rules;
-use crate::transfer::source::row_keys::{suggest_pair, suggest_rows};
+use crate::transfer::source::row_keys::suggest_rows;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Column {
@@ -103,7 +103,7 @@ pub(super) fn assign_roles(
         .take(header.width)
         .map(|column| column.name.as_str())
         .collect();
-    Err(suggest_rows(Ambiguity::new(message), &names, true).or(&["--ignore", &unknown]))
+    Err(suggest_rows(Ambiguity::new(message), &names, true))
 }
 
 fn used_width(stats: &TableStats, first: Option<&Row>) -> usize {
@@ -156,10 +156,7 @@ impl TableHeader<'_> {
                 );
                 let names: Vec<_> = (0..width).map(|index| self.name(index)).collect();
                 let names: Vec<_> = names.iter().map(String::as_str).collect();
-                return Err(suggest_pair(
-                    suggest_rows(Ambiguity::new(message), &names, true),
-                    &names,
-                ));
+                return Err(suggest_rows(Ambiguity::new(message), &names, true));
             }
         };
         let has_selection = reading.key.is_some() || reading.value.is_some();

@@ -143,9 +143,10 @@ pub(super) fn choose_candidate(
     }
     // No delimiter fits all rows. Return the closest match, so that the error describes its
     // problem.
-    let plausible = inconsistent
-        .into_iter()
-        .filter(|candidate| candidate.stats.width() >= 2);
+    let plausible = inconsistent.into_iter().filter(|candidate| {
+        candidate.stats.width() >= 2
+            || (candidate.stats.rows == 0 && candidate.stats.quote_error.is_some())
+    });
     let closest =
         plausible.max_by_key(|candidate| (matches_extension(candidate), candidate.stats.rows));
     closest.ok_or_else(no_delimiter)

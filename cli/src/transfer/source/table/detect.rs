@@ -7,11 +7,11 @@ use super::columns::{self, is_open_range};
 use super::delimiter::{
     DelimiterCandidate, candidate, choose_candidate, delimiters_to_try, find_header_row,
 };
-use super::messages::{ALLOW_FAILURES, field_count_error, suggest_other_delimiters};
+use super::messages::{field_count_error, suggest_other_delimiters};
 use crate::args::{ImportFormat, Nulls, ParseArgs};
 use crate::transfer::source::ambiguous_format::Ambiguity;
 use crate::transfer::source::escapes::BackslashUsage;
-use crate::transfer::source::field_mapping::Rules;
+use crate::transfer::source::field_mapping::{EmptyCells, Rules};
 use crate::transfer::source::options::{SourceError, SourceOptions};
 use crate::transfer::source::rewindable_input::RewindableInput;
 
@@ -34,6 +34,7 @@ pub(in crate::transfer::source) fn detect(
         check_no_json_below(input, reading).map_err(SourceError::Ambiguous)?;
     }
     let look = chosen?;
+    check_no_mysql_escapes(&look, input, options).map_err(SourceError::Ambiguous)?;
     let named_at = find_header_row(&look.stats, reading);
     check_header_is_first(&look.stats, named_at, reading).map_err(SourceError::Ambiguous)?;
     if !options.allows_failures && !look.is_quoting_unclear {
@@ -57,7 +58,7 @@ pub(in crate::transfer::source) fn detect(
     if reading.quotes != Some(false) && look.stats.columns.iter().any(ColumnStats::is_enclosed) {
         let message = "the fields are enclosed in single or typographic quotes; replace them with double quotes (\"), or use --quotes \
             no to import them as part of the data";
-        return Err(ambiguous(Ambiguity::new(message).or(&["--quotes", "no"])));
+        return Err(ambiguous(Ambiguity::new(message)));
     }
     let has_header = detect_header(&look, named_at, input, reading).map_err(ambiguous)?;
     let (columns, rest) =
@@ -67,19 +68,64 @@ pub(in crate::transfer::source) fn detect(
         escapes: detect_escapes(&look, reading, has_header).map_err(ambiguous)?,
         trims: detect_trim(&look.stats, reading, has_header).map_err(ambiguous)?,
         // `--escapes no` makes all backslashes literal, including the one in `\N`.
-        has_nulls: reading
-            .nulls
-            .map_or(reading.escapes != Some(false) || has_null_words, |it| {
-                it != Nulls::Text
-            }),
+        has_nulls: reading.nulls.map_or(
+            reading.escapes != Some(false) || has_null_words || reading.empty_is_null == Some(true),
+            |it| it != Nulls::Text,
+        ),
         formulas: reading.formulas,
         takes_bytes: input.allows_binary(),
         writing: look.syntax,
         has_header,
         columns,
         rest,
-        rules: Rules::from_args(reading).with_null_words(has_null_words),
+        rules: Rules::from_args(reading).with_table_nulls(
+            has_null_words,
+            check_empty_cells(&look, reading).map_err(ambiguous)?,
+        ),
     })
+}
+
+/// Fails for CSV that escapes with backslashes. Backslashes that merely could be escapes rule out only a proposal.
+fn check_no_mysql_escapes(
+    candidate: &DelimiterCandidate,
+    input: &RewindableInput,
+    options: &SourceOptions,
+) -> Result<(), Ambiguity> {
+    let (stats, reading) = (&candidate.stats, &options.reading);
+    let has_escaped_quote = !options.allows_failures
+        && stats.quote_error.is_some()
+        && input.sample().windows(2).any(|pair| pair == b"\\\"");
+    let has_escapes = candidate.syntax.delimiter != b'\t'
+        && stats.mysql_backslashes == BackslashUsage::Ambiguous
+        && (stats.has_null_marker || !reading.proposed.is_empty());
+    if reading.escapes.is_some() || !(has_escapes || has_escaped_quote) {
+        return Ok(());
+    }
+
+    Err(Ambiguity::loss(
+        "the file appears to escape characters with backslashes, as MySQL's SELECT INTO OUTFILE does, and those would be stored as \
+         data; export the table with `mysql --batch` instead, or use --escapes no if the backslashes are data",
+    ))
+}
+
+/// Returns the empty cells whose meaning is open. A proposal must keep them apart if the file does.
+fn check_empty_cells(
+    candidate: &DelimiterCandidate,
+    reading: &ParseArgs,
+) -> Result<EmptyCells, Ambiguity> {
+    let cells = candidate.stats.empty_cells;
+    if reading.empty_is_null.is_some()
+        || !candidate.syntax.quotes
+        || candidate.stats.has_null_marker
+    {
+        return Ok(EmptyCells::default());
+    }
+    if cells.has_quoted && cells.has_unquoted && !reading.proposed.is_empty() {
+        return Err(
+            Ambiguity::new("nulls would be stored as empty text").or(&["--empty-is-null", "yes"])
+        );
+    }
+    Ok(cells)
 }
 
 /// Fails with a suggestion to use `--skip` if the text, which is not a table, appears to be JSON
@@ -130,9 +176,7 @@ fn check_rows_consistent(
 ) -> Result<(), SourceError> {
     let stats = &candidate.stats;
     if let Some((line, message)) = &stats.quote_error {
-        let ambiguity = Ambiguity::new(message)
-            .or(&["--quotes", "no"])
-            .or(ALLOW_FAILURES);
+        let ambiguity = Ambiguity::new(message);
         return Err(SourceError::Malformed(ambiguity.at(format!("line {line}"))));
     }
     let is_value_range = reading.value.as_deref().is_some_and(is_open_range);
@@ -149,8 +193,7 @@ fn check_rows_consistent(
     let width = stats.columns.len();
     let mut ambiguity = field_count_error(found, width, candidate.syntax.delimiter);
     if width < 2 {
-        let below_title = ambiguity.or(&["--skip", &(line - 1).to_string()]);
-        ambiguity = suggest_other_delimiters(below_title, input.sample());
+        ambiguity = suggest_other_delimiters(ambiguity, input.sample());
     }
     Err(SourceError::Malformed(
         suggest_either_table(ambiguity, stats).at(format!("line {line}")),
@@ -248,7 +291,7 @@ fn detect_escapes(
     if candidate.stats.backslashes == BackslashUsage::Null {
         let message = "a field contains \\N, which database exports use for null; to treat it as null, use `--escapes yes` together \
             with `--nulls skip`, `--nulls empty` or `--nulls text`; to import it unchanged, use `--escapes no`";
-        return Err(Ambiguity::new(message).or_each("--escapes", &["yes", "no"]));
+        return Err(Ambiguity::new(message).or(&["--escapes", "yes"]));
     }
     let has_escapes = candidate.stats.backslashes == BackslashUsage::Ambiguous;
     if has_header

@@ -5,10 +5,6 @@ use std::borrow::Cow;
 
 use crate::transfer::source::ambiguous_format::Ambiguity;
 
-/// The command-line option that makes an import report malformed rows and store the others. Errors
-/// about such rows suggest it.
-pub(super) const ALLOW_FAILURES: &[&str] = &["--max-failures", "1000"];
-
 /// Returns the value of `--delimiter` that selects `delimiter`.
 pub(super) fn delimiter_name(delimiter: u8) -> String {
     match delimiter {
@@ -37,9 +33,7 @@ pub(super) fn field_count_error(found: usize, width: usize, delimited_by: u8) ->
             "{problem}; quote the fields that contain the delimiter ({delimiter_arg}), or use --value 2- to import everything after the \
              first column as the value"
         );
-        return Ambiguity::new(message)
-            .or(&["--value", "2-"])
-            .or(ALLOW_FAILURES);
+        return Ambiguity::new(message).or(&["--value", "2-"]);
     }
     if found > width {
         return Ambiguity::new(format!(
@@ -49,14 +43,13 @@ pub(super) fn field_count_error(found: usize, width: usize, delimited_by: u8) ->
     Ambiguity::new(format!(
         "{problem}; fix the line, or use --max-failures N to report such lines and import the rest"
     ))
-    .or(ALLOW_FAILURES)
 }
 
 /// Adds suggested options to the error for a file in which no comma, semicolon or tab separates
 /// columns.
 ///
-/// The suggestions are other delimiters that occur in the first line, and `--format turns` (keys
-/// and values on alternating lines).
+/// The suggestions are other delimiters that occur in the first line. `--format turns` is only mentioned,
+/// because nothing shows whether a line is a key or the rest of a value.
 pub(super) fn suggest_other_delimiters(ambiguity: Ambiguity, sample: &[u8]) -> Ambiguity {
     let line = sample
         .trim_ascii_start()
@@ -65,7 +58,15 @@ pub(super) fn suggest_other_delimiters(ambiguity: Ambiguity, sample: &[u8]) -> A
     let line = String::from_utf8_lossy(line.unwrap_or_default());
     let mut delimiters = vec!["|", "=", ":", " "];
     delimiters.retain(|delimiter| line.contains(delimiter));
-    ambiguity
-        .or_each("--delimiter", &delimiters)
-        .or(&["--format", "turns"])
+
+    let message = format!(
+        "{}. If this is output of `etcdctl get`, export it again with `-w json`: --format turns reads alternating keys and values, but \
+         would make keys of the lines of a multi-line value",
+        ambiguity.message
+    );
+    Ambiguity {
+        message,
+        ..ambiguity
+    }
+    .or_each("--delimiter", &delimiters)
 }

@@ -16,7 +16,7 @@ use super::decode::TextReader;
 use super::escapes::unescape;
 use super::exporter_dialect::{ExporterDialect, FieldRole};
 use super::field_content::FieldContent;
-use super::field_mapping::Rules;
+use super::field_mapping::{EmptyCells, Rules};
 use super::lines::LineReader;
 use super::parsed_entry::{EntrySink, ParsedEntry, RecordParseError};
 use super::record_builder::RecordBuilder;
@@ -60,6 +60,10 @@ pub(in crate::transfer) struct Table {
 }
 
 impl Table {
+    pub(super) const fn empty_cells(&self) -> EmptyCells {
+        self.rules.empty_cells
+    }
+
     pub(super) const fn format_name(&self) -> &'static str {
         if self.writing.delimiter == b'\t' && !self.writing.quotes {
             "tsv"
@@ -89,6 +93,9 @@ impl Table {
         options.extend(self.rest.map(|from| format!("--value {}-", from + 1)));
         if self.writing.delimiter == b'\t' {
             options.push(format!("--escapes {}", yes_no(self.escapes)));
+        }
+        if self.rules.empty_is_null {
+            options.push("--empty-is-null yes".to_owned());
         }
         if self.trims {
             options.push("--trim yes".to_owned());
@@ -180,7 +187,12 @@ impl Table {
             &field.text
         };
         let is_value = matches!(role, FieldRole::Value | FieldRole::ValueBase64);
-        if (text == NULL_MARKER || (text == b"NULL" && self.rules.has_null_words))
+        let null_marker = if self.rules.empty_is_null {
+            b""
+        } else {
+            NULL_MARKER
+        };
+        if (text == null_marker || (text == b"NULL" && self.rules.has_null_words))
             && !field.is_quoted
             && role != FieldRole::Key
         {
