@@ -123,6 +123,12 @@ impl<'a> App<'a> {
         Ok(())
     }
 
+    /// Returns `name`, or else the keyspace that `-k`, the environment or the profile selects.
+    pub(crate) fn keyspace_or_selected(&self, name: Option<String>) -> String {
+        name.or_else(|| self.settings.keyspace.clone())
+            .unwrap_or_else(|| meridian_client::DEFAULT_KEYSPACE.to_owned())
+    }
+
     /// Returns the options for a read at `level`, including the session token if there is one.
     pub(crate) fn read_options(
         &self,

@@ -3,7 +3,10 @@
 //! Such a flag causes a warning and not an error, because scripts pass one set of global flags to all their
 //! commands. Settings from the environment or a profile cause neither.
 
-use crate::args::{Cli, ClusterCommand, Command, GlobalArgs, ProfileCommand, RoleCommand};
+use crate::args::{
+    Cli, ClusterCommand, Command, GlobalArgs, KeyspaceCommand, MirrorCommand, ProfileCommand,
+    RoleCommand,
+};
 use crate::exit::Failure;
 use crate::output_streams::OutputStreams;
 
@@ -100,6 +103,8 @@ fn uses_session(command: &ClusterCommand) -> bool {
             command,
             ClusterCommand::Put(_)
                 | ClusterCommand::Get(_)
+                | ClusterCommand::Ttl(_)
+                | ClusterCommand::Expire(_)
                 | ClusterCommand::Counter(_)
                 | ClusterCommand::Map(_)
                 | ClusterCommand::Set(_)
@@ -138,7 +143,12 @@ const fn selects_keyspace(command: &ClusterCommand) -> bool {
             | ClusterCommand::Failover { .. }
             | ClusterCommand::Promote(_)
             | ClusterCommand::Divergence(_)
-            | ClusterCommand::Mirror(_)
+            | ClusterCommand::Keyspace(KeyspaceCommand::Show { name: None })
+            | ClusterCommand::Mirror(
+                MirrorCommand::Promote(_)
+                    | MirrorCommand::Status { name: None }
+                    | MirrorCommand::Now { name: None }
+            )
     )
 }
 
@@ -158,6 +168,7 @@ mod tests {
             ("--session f txn", "--session"),
             ("delete --all --yes --session f", "--session"),
             ("-k a keyspace delete b", "--keyspace"),
+            ("-k a mirror status b", "--keyspace"),
             ("status --forward", "--forward"),
             ("--user ann profile set p --zone a", "--user"),
             ("demo --endpoints a:1", "--endpoints"),
@@ -176,6 +187,8 @@ mod tests {
         for line in [
             "--session f -k a --forward put k v",
             "-k a lag",
+            "keyspace show -k a",
+            "mirror status -k a",
             "-k a top",
             "-k a slowlog",
             "failover a --to b",

@@ -23,6 +23,7 @@ mod args;
 mod backup;
 mod bandwidth;
 mod certs;
+mod command_line;
 mod commands;
 mod demo;
 mod exit;
@@ -41,8 +42,6 @@ mod transfer;
 use std::ffi::OsString;
 use std::process::ExitCode;
 
-use clap::Parser as _;
-
 use crate::app::{App, ClientCache};
 use crate::args::{Cli, Command};
 use crate::exit::{CommandResult, CommandStatus, Failure};
@@ -57,7 +56,7 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
         .skip(1)
         .map(|word| Some(word.to_str()?.to_owned()));
     let command_line = words.collect::<Option<_>>().unwrap_or_default();
-    let cli = match Cli::try_parse_from(args) {
+    let cli = match command_line::parse(&args) {
         Ok(cli) => cli,
         Err(error) => return print_usage(&error),
     };

@@ -70,6 +70,14 @@ pub(crate) fn timeout_or_never(text: &str) -> Result<Duration, String> {
     }
 }
 
+/// Like [`timeout_or_never`], but a number without a unit is seconds, as `kv ttl` prints them.
+pub(crate) fn ttl_or_never(text: &str) -> Result<Duration, String> {
+    match text.parse::<u64>() {
+        Ok(seconds) => timeout_or_never(&format!("{seconds}s")),
+        Err(_) => timeout_or_never(text),
+    }
+}
+
 /// Parses a read level: `linearizable`, `session`, `bounded:500ms`, `eventual` or `zones:N`.
 pub(crate) fn read_level(text: &str) -> Result<ReadLevel, String> {
     match text.split_once(':') {

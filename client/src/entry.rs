@@ -181,7 +181,7 @@ impl Entry {
     }
 
     /// Returns the time at which the key's last value expires. `None` if the key is absent or has a value without a TTL.
-    pub(crate) fn last_expiry(&self) -> Option<Expiry> {
+    pub fn last_expiry(&self) -> Option<Expiry> {
         let live = self
             .siblings
             .iter()

@@ -319,6 +319,22 @@ def backup_and_restore(cell):
 
 
 @feature(InMirror.SERVED)
+def kv_count_and_ttl(cell):
+    def kv(*arguments):
+        home = cell.cluster.topology.zones[cell.target.home]
+        result = cell.cluster.try_kv("-k", cell.target.keyspace, "--zone", home, *arguments)
+        assert result.returncode in (0, 3), result.stderr
+        return result.stdout.strip() if result.returncode == 0 else None
+
+    cell.fill()
+    key, absent = cell.keys[0], f"{cell.prefix}absent"
+    assert kv("count", "--prefix", cell.prefix) == str(len(cell.keys))
+    assert kv("expire", key, "3600") and 3000 < int(kv("ttl", key)) <= 3601
+    assert kv("expire", key, "never") and kv("ttl", key) == "never"
+    assert (kv("expire", absent, "1m"), kv("ttl", absent)) == (None, None)
+
+
+@feature(InMirror.SERVED)
 def redis_reads(cell):
     cell.fill()
     for client in cell.redis_clients():
@@ -334,6 +350,30 @@ def redis_writes(cell):
             client.incr(key)
             client.hset(f"{key}/hash", "field", "1")
     cell.expect_stored(str(len(clients)))
+
+
+@feature(InMirror.SERVED)
+def redis_kv_get(cell):
+    def values(client, key):
+        _, siblings = client.execute_command("KV.GET", key)
+        return [sibling["value"] if isinstance(sibling, dict) else sibling[1] for sibling in siblings]
+
+    cell.fill()
+    for client in cell.redis_clients():
+        cell.expect_eventually(lambda key, client=client: values(client, key), ["1"])
+
+
+@feature(InMirror.REJECTED)
+def redis_kv_put(cell):
+    for client, key in zip(cell.redis_clients(), cell.keys, strict=False):
+        stale, _ = [client.execute_command("KV.PUT", key, value, "CONTEXT", "") for value in "ab"]
+        context, siblings = client.execute_command("KV.GET", key)
+        assert len(siblings) == 2, siblings
+        assert client.execute_command("KV.PUT", key, "lost", "IFCONTEXT", stale) is None
+        merged = client.execute_command("KV.PUT", key, "ab", "IFCONTEXT", context)
+        assert client.get(key) == "ab"
+        assert client.execute_command("KV.DEL", key, "IFCONTEXT", merged)
+    cell.expect_stored(None)
 
 
 @feature(InMirror.REJECTED)

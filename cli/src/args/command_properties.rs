@@ -50,6 +50,9 @@ impl ClusterCommand {
         if let Self::Scan(scan) = self {
             return Some(&scan.range);
         }
+        if let Self::Count(range) = self {
+            return Some(range);
+        }
         if let Self::Conflicts(conflicts) = self {
             return Some(&conflicts.range);
         }

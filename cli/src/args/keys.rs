@@ -119,6 +119,30 @@ pub(crate) struct DeleteArgs {
     pub(crate) write: WriteArgs,
 }
 
+#[derive(Clone, Debug, Args)]
+pub(crate) struct TtlArgs {
+    #[command(flatten)]
+    pub(crate) key: KeyArgs,
+    /// Read consistency, as for `kv get`
+    #[arg(long, value_parser = parse::read_level)]
+    pub(crate) level: Option<ReadLevel>,
+}
+
+#[derive(Clone, Debug, Args)]
+pub(crate) struct ExpireArgs {
+    #[command(flatten)]
+    pub(crate) key: KeyArgs,
+    /// A duration such as 10m, a number of seconds, or `never`
+    #[arg(value_parser = parse::ttl_or_never)]
+    pub(crate) ttl: Duration,
+    /// How many zones must store the change: `zone`, `zones:N` or `all` [default: zone]
+    #[arg(long, value_name = "LEVEL", value_parser = parse::write_level)]
+    pub(crate) write_level: Option<WriteLevel>,
+    /// Op id of an earlier change to retry in the same zone
+    #[arg(long, value_name = "ID")]
+    pub(crate) op_id: Option<OpId>,
+}
+
 /// A range of keys, and the level at which to read it.
 #[derive(Clone, Debug, Default, Args)]
 pub(crate) struct RangeArgs {

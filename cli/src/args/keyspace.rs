@@ -32,9 +32,9 @@ pub(crate) enum KeyspaceCommand {
     Alter(AlterArgs),
     /// Show the size and settings of a keyspace
     Show {
-        /// Keyspace name
+        /// Keyspace name [default: the keyspace of -k]
         #[arg(value_parser = parse::name)]
-        name: String,
+        name: Option<String>,
     },
     /// List all keyspaces with their sizes and settings
     List,

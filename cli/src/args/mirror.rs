@@ -11,16 +11,16 @@ use crate::parse;
 pub(crate) enum MirrorCommand {
     /// Show which snapshot each mirror (read-only copy in another zone) serves, and how old that snapshot is
     Status {
-        /// Name of a snapshot keyspace
-        #[arg(value_parser = parse::name)]
-        keyspace: String,
+        /// Name of a snapshot keyspace [default: the keyspace of -k]
+        #[arg(value_name = "KEYSPACE", value_parser = parse::name)]
+        name: Option<String>,
     },
     /// Make a read-only mirror writable after the home (primary) zone is lost. Same as `kv promote`
     Promote(PromoteArgs),
     /// Take a snapshot now and wait until every mirror serves it
     Now {
-        /// Name of a snapshot keyspace
-        #[arg(value_parser = parse::name)]
-        keyspace: String,
+        /// Name of a snapshot keyspace [default: the keyspace of -k]
+        #[arg(value_name = "KEYSPACE", value_parser = parse::name)]
+        name: Option<String>,
     },
 }

@@ -53,8 +53,8 @@ pub(crate) use import_export::{
     ParseArgs, RedisSourceArgs, RowEncoding, TtlUnit,
 };
 pub(crate) use keys::{
-    ConflictsArgs, DeleteArgs, GetArgs, KeyArgs, PutArgs, RangeArgs, ResolveArgs, ScanArgs,
-    WriteArgs,
+    ConflictsArgs, DeleteArgs, ExpireArgs, GetArgs, KeyArgs, PutArgs, RangeArgs, ResolveArgs,
+    ScanArgs, TtlArgs, WriteArgs,
 };
 pub(crate) use keyspace::KeyspaceCommand;
 pub(crate) use lease_watch::{LeaseAcquireArgs, LeaseCommand, LockArgs, WatchArgs};
@@ -199,9 +199,16 @@ pub(crate) enum ClusterCommand {
     /// Read a key. In a pipe or script, only the value is printed
     Get(GetArgs),
     /// Delete one key, all keys with a prefix, or all keys
+    #[command(alias = "del")]
     Delete(DeleteArgs),
     /// List keys and values in key order
     Scan(ScanArgs),
+    /// Count keys by scanning them. `kv keyspace show` has the total of a keyspace without a scan
+    Count(RangeArgs),
+    /// Print the seconds until a key expires, or `never`
+    Ttl(TtlArgs),
+    /// Set or remove the TTL of a key
+    Expire(ExpireArgs),
     /// Increment and read counters. Concurrent increments from different zones are summed and never conflict
     #[command(subcommand)]
     Counter(CounterCommand),

@@ -14,14 +14,13 @@ mod parse;
 
 use std::time::Duration;
 
-use clap::Parser as _;
 use meridian_client::proto::admin::v1::TopologyRequest;
 use rustix::process::Signal;
 
 pub(crate) use self::line_source::LineSource;
 use self::parse::{ShellLine, parse};
 use crate::app::{App, ClientCache};
-use crate::args::{Cli, ClusterCommand, Command, ShellArgs, command_list};
+use crate::args::{ClusterCommand, Command, ShellArgs, command_list};
 use crate::commands;
 use crate::commands::signals::SignalListener;
 use crate::demo::cluster::DemoCluster;
@@ -253,7 +252,10 @@ impl Shell {
         json: bool,
     ) -> Result<ShellAction, Failure> {
         self.last_output.clear();
-        let cli = match Cli::try_parse_from(std::iter::once("kv".to_owned()).chain(words.clone())) {
+        let args: Vec<_> = std::iter::once("kv".into())
+            .chain(words.iter().map(Into::into))
+            .collect();
+        let cli = match crate::command_line::parse(&args) {
             Ok(cli) => cli,
             Err(error) => return self.handle_clap_error(&error, json),
         };

@@ -59,7 +59,11 @@ fn write_options(args: &WriteArgs, session: &CommandSession) -> WriteOptions {
     }
 }
 
-fn print_receipt(app: &mut App<'_>, written: &Written, session: &CommandSession) -> CommandResult {
+pub(super) fn print_receipt(
+    app: &mut App<'_>,
+    written: &Written,
+    session: &CommandSession,
+) -> CommandResult {
     session.save_token(&written.session)?;
     if app.out.json {
         app.out.object(&json::written(written))?;

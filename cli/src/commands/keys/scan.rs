@@ -1,11 +1,11 @@
-//! `kv scan`: lists a range of keys in order.
+//! `kv scan` and `kv count`, which list and count a range of keys.
 
 use std::os::unix::ffi::OsStrExt as _;
 
 use meridian_client::{ScanQuery, Versions};
 
 use crate::app::{App, CommandSession};
-use crate::args::ScanArgs;
+use crate::args::{RangeArgs, ScanArgs};
 use crate::exit::{CommandResult, CommandStatus, Failure};
 use crate::{human_format, json};
 
@@ -76,6 +76,29 @@ pub(crate) async fn run(app: &mut App<'_>, args: ScanArgs) -> CommandResult {
              them with `kv resolve --all --with COMMAND`",
             human_format::keys(in_conflict)
         ));
+    }
+    Ok(CommandStatus::Success)
+}
+
+pub(crate) async fn count(app: &mut App<'_>, range: RangeArgs) -> CommandResult {
+    let session = CommandSession::from_settings(&app.settings)?;
+    let read = app.read_options(range.level, &session)?;
+    let query = ScanQuery {
+        page_size: PAGE_KEYS,
+        keys_only: true,
+        ..range.query(read)
+    };
+
+    let mut scan = app.client().await?.scan(query).with_large_maps(true);
+    let mut count = 0;
+    while let Some(page) = scan.next_page().await? {
+        count += page.entries.len();
+    }
+
+    if app.out.json {
+        app.out.object(&serde_json::json!({"keys": count}))?;
+    } else {
+        app.out.line(&count.to_string())?;
     }
     Ok(CommandStatus::Success)
 }

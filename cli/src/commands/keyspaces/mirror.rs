@@ -10,8 +10,8 @@ use crate::{human_format, json};
 
 pub(crate) async fn run(app: &mut App<'_>, command: MirrorCommand) -> CommandResult {
     let (keyspace, now) = match command {
-        MirrorCommand::Status { keyspace } => (keyspace, false),
-        MirrorCommand::Now { keyspace } => (keyspace, true),
+        MirrorCommand::Status { name } => (app.keyspace_or_selected(name), false),
+        MirrorCommand::Now { name } => (app.keyspace_or_selected(name), true),
         MirrorCommand::Promote(args) => {
             return Box::pin(super::promote_mirror::promote(app, args)).await;
         }

@@ -58,7 +58,10 @@ pub(crate) async fn run(app: &mut App<'_>, command: KeyspaceCommand) -> CommandR
             shown.map_err(|failure| failure.after_change("the quota was changed"))
         }
         KeyspaceCommand::Alter(args) => Box::pin(alter::run(app, &admin, args)).await,
-        KeyspaceCommand::Show { name } => show_one(app, &admin, &name).await,
+        KeyspaceCommand::Show { name } => {
+            let name = app.keyspace_or_selected(name);
+            show_one(app, &admin, &name).await
+        }
         KeyspaceCommand::List => {
             let listed = control::read(&admin, |node| async move {
                 node.keyspace_list(wire::KeyspaceListRequest {}).await
