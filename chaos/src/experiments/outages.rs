@@ -27,6 +27,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::outcome::{OpKind, Outages, TimeInterval};
 use super::recorded_op::RecordedOp;
+use crate::histories::operation_sample::OperationSample;
 
 const STEP_MS: u64 = 250;
 const STEADY_MS: u64 = 2_000;
@@ -41,6 +42,16 @@ const EXPECTED_ERRORS: [&str; 4] = [
     "CONFLICT",
     "ABORTED",
 ];
+
+/// Returns whether the operation promptly got an error that does not indicate an outage.
+pub(super) fn has_expected_error(sample: &OperationSample) -> bool {
+    let is_prompt = sample.return_ns - sample.call_ns < OUTAGE_MS_MIN * 1_000_000;
+    is_prompt
+        && sample
+            .error
+            .as_deref()
+            .is_some_and(|reason| EXPECTED_ERRORS.contains(&reason))
+}
 
 /// Returns the outages of one zone, for each kind of operation that its clients sent. The load
 /// started at `begin_ns`.
@@ -94,8 +105,7 @@ impl OpIntervals {
         };
         match op.sample.error.as_deref() {
             None => self.succeeded.push(interval),
-            Some(reason)
-                if EXPECTED_ERRORS.contains(&reason) && interval.duration_ms() < OUTAGE_MS_MIN => {}
+            Some(_) if has_expected_error(&op.sample) => {}
             Some(_) => self.failed.push(interval),
         }
     }

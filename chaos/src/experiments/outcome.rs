@@ -161,11 +161,28 @@ pub struct ZoneSeries {
     /// The outages, with one entry for each kind of operation that the zone's clients sent.
     #[serde(default)]
     pub outages: Vec<Outages>,
+    /// The latencies of each kind of operation, including failures.
+    #[serde(default)]
+    pub latencies: Vec<LatencySeries>,
     /// The replication lag: the age of the oldest change from another zone that this zone has not
-    /// received.
+    /// received. For a mirror, the age of its snapshot.
     pub lag_ms: Vec<Option<u64>>,
     /// The number of reads that returned conflicting values, in each interval of the time series.
     pub conflicts: Vec<u64>,
+}
+
+/// The latency of one kind of operation over time.
+///
+/// A failure counts as at least the clients' timeout, in every interval in which it was pending. Otherwise
+/// an unavailable zone would appear fast.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct LatencySeries {
+    /// The kind of operation.
+    pub of: OpKind,
+    /// The median.
+    pub p50_ms: Vec<Option<f64>>,
+    /// The 99th percentile.
+    pub p99_ms: Vec<Option<f64>>,
 }
 
 /// The metrics of a zone's reads, or of its writes, over time.
@@ -179,6 +196,9 @@ pub struct OpSeries {
     pub p99_ms: Vec<Option<f64>>,
     /// The number of operations that failed, by error reason.
     pub errors: std::collections::BTreeMap<String, Vec<u64>>,
+    /// The part of `errors` that a healthy zone returns too, such as failed conditions.
+    #[serde(default)]
+    pub expected_errors: std::collections::BTreeMap<String, Vec<u64>>,
     /// The longest outage; for reads, the longest at any read level. [`ZoneSeries::outages`] lists
     /// all outages.
     pub longest_gap: Option<TimeInterval>,

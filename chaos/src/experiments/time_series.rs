@@ -5,13 +5,16 @@ use std::collections::BTreeMap;
 use az::SaturatingAs;
 
 use super::outages;
-use super::outcome::{OpKind, OpSeries, Outages, TimeInterval, ZoneSeries};
+use super::outcome::{LatencySeries, OpKind, OpSeries, Outages, TimeInterval, ZoneSeries};
 use super::recorded_op::RecordedOp;
 use crate::histories::operation_sample::OperationSample;
 
 /// The approximate number of time intervals (steps) into which a chart divides a run.
 const STEPS: u64 = 100;
 const STEP_MS_MIN: u64 = 100;
+
+/// The time after which the clients of an experiment give up on an operation.
+pub(super) const OPERATION_TIMEOUT_NS: u64 = 3_000_000_000;
 
 /// Returns the duration that one data point of a time series covers, in a run of `length_ms`.
 pub(super) fn step_ms(length_ms: u64) -> u64 {
@@ -52,6 +55,10 @@ pub(super) fn by_zone(
                 longest_gap: longest_outage(&outages, &[OpKind::Linearizable, OpKind::Eventual]),
                 ..op_series(false)
             },
+            latencies: outages
+                .iter()
+                .map(|kind| axis.latency_series(kind.of, &zone_ops))
+                .collect(),
             lag_ms: vec![None; steps],
             conflicts: axis.count_per_step(samples().filter(|op| op.conflict)),
             outages,
@@ -113,35 +120,79 @@ impl TimeAxis {
                 latencies.push(sample.return_ns - sample.call_ns);
             }
         }
-        for latencies in &mut latencies {
-            latencies.sort_unstable();
+
+        let expected = samples
+            .iter()
+            .copied()
+            .filter(|sample| outages::has_expected_error(sample));
+        OpSeries {
+            ok: self.count_per_step(ok()),
+            p50_ms: percentiles(&mut latencies, 50),
+            p99_ms: percentiles(&mut latencies, 99),
+            errors: self.count_errors(samples.iter().copied()),
+            expected_errors: self.count_errors(expected),
+            longest_gap: None,
         }
-        let percentile = |percent: usize| {
-            let at = |latencies: &Vec<u64>| {
-                let index = latencies.len().saturating_sub(1) * percent / 100;
-                latencies.get(index).map(|ns| to_millis(*ns))
-            };
-            latencies.iter().map(at).collect()
-        };
+    }
+
+    fn count_errors<'a>(
+        self,
+        samples: impl Iterator<Item = &'a OperationSample>,
+    ) -> BTreeMap<String, Vec<u64>> {
         let mut errors: BTreeMap<&str, Vec<&OperationSample>> = BTreeMap::new();
         for sample in samples {
             if let Some(reason) = &sample.error {
                 errors.entry(reason).or_default().push(sample);
             }
         }
-        OpSeries {
-            ok: self.count_per_step(ok()),
-            p50_ms: percentile(50),
-            p99_ms: percentile(99),
-            errors: errors
-                .into_iter()
-                .map(|(reason, failed)| {
-                    (reason.to_owned(), self.count_per_step(failed.into_iter()))
-                })
-                .collect(),
-            longest_gap: None,
+
+        let counts = errors
+            .into_iter()
+            .map(|(reason, failed)| (reason.to_owned(), self.count_per_step(failed.into_iter())));
+        counts.collect()
+    }
+
+    fn latency_series(self, of: OpKind, operations: &[&RecordedOp]) -> LatencySeries {
+        let step_at = |ns: u64| (self.at_ms(ns) / self.step_ms).saturating_as::<usize>();
+        let samples = operations
+            .iter()
+            .filter(|op| op.kind == Some(of))
+            .map(|op| &op.sample);
+
+        let mut latencies: Vec<Vec<u64>> = vec![Vec::new(); self.steps];
+        for sample in samples.filter(|sample| sample.return_ns >= self.begin_ns) {
+            let elapsed_ns = sample.return_ns - sample.call_ns;
+            let (from_ns, latency_ns) =
+                if sample.error.is_none() || outages::has_expected_error(sample) {
+                    (sample.return_ns, elapsed_ns)
+                } else {
+                    (sample.call_ns, elapsed_ns.max(OPERATION_TIMEOUT_NS))
+                };
+            for step in latencies
+                .iter_mut()
+                .take(step_at(sample.return_ns) + 1)
+                .skip(step_at(from_ns))
+            {
+                step.push(latency_ns);
+            }
+        }
+
+        LatencySeries {
+            of,
+            p50_ms: percentiles(&mut latencies, 50),
+            p99_ms: percentiles(&mut latencies, 99),
         }
     }
+}
+
+/// Returns the percentile of each step by the nearest rank, so that the p99 of a few operations is the slowest.
+fn percentiles(steps: &mut [Vec<u64>], percent: usize) -> Vec<Option<f64>> {
+    let of_step = |latencies: &mut Vec<u64>| {
+        latencies.sort_unstable();
+        let index = (latencies.len() * percent).div_ceil(100).checked_sub(1)?;
+        latencies.get(index).copied().map(to_millis)
+    };
+    steps.iter_mut().map(of_step).collect()
 }
 
 /// Converts nanoseconds to milliseconds, truncated to two decimal places for readability.
@@ -212,6 +263,23 @@ mod tests {
         );
         assert_eq!(a.reads.longest_gap.unwrap().duration_ms(), 9_905);
         assert!(a.outages_of(OpKind::Writes).is_none(), "nobody asked");
+    }
+
+    #[test]
+    fn failure_counts_as_the_timeout_but_a_failed_condition_does_not() {
+        let operations = [
+            recorded_op((0, OpKind::Writes), 0, 5, Some("VERSION_MISMATCH")),
+            recorded_op((0, OpKind::Writes), 100, 250, Some("NO_QUORUM")),
+            recorded_op((0, OpKind::Eventual), 100, 101, None),
+        ];
+        let zone = by_zone(&["a".to_owned()], &operations, 0, 400).remove(0);
+
+        assert_eq!(
+            zone.latencies[0].p50_ms,
+            [Some(5.0), Some(3000.0), Some(3000.0), None]
+        );
+        assert_eq!(zone.latencies[1].p50_ms, [None, Some(1.0), None, None]);
+        assert!(zone.writes.expected_errors.keys().eq(["VERSION_MISMATCH"]));
     }
 
     #[test]

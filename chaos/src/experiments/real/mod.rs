@@ -21,6 +21,7 @@ mod backend;
 mod containers;
 mod fault_timeline;
 mod keyspace_setup;
+mod lag_samples;
 mod live_cluster;
 mod load;
 mod op_classifier;
@@ -32,8 +33,7 @@ mod zone_links;
 use std::time::Duration;
 
 use az::SaturatingAs;
-use meridian_client::proto::admin::v1 as admin;
-use meridian_client::{Client, ReadLevel, WriteOptions};
+use meridian_client::{ReadLevel, WriteOptions};
 use meridian_core::catalog::Mode;
 
 use super::experiment::{Experiment, ExperimentKeyspace};
@@ -54,7 +54,7 @@ pub(super) use orphaned_nodes::kill_all;
 use verdicts::{FinalStateProblems, build_verdicts};
 
 /// Timeout of a client operation.
-const OPERATION_TIMEOUT: Duration = Duration::from_secs(3);
+const OPERATION_TIMEOUT: Duration = Duration::from_nanos(time_series::OPERATION_TIMEOUT_NS);
 /// Timeout of the calls that verify the final state.
 const VERIFY_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long to wait for every zone to serve a new keyspace, or to serve it again after the faults
@@ -110,7 +110,12 @@ impl RealTrial<'_> {
         .await?;
         let load = RunningLoad::start(self.experiment, self.keyspace, self.seed, &clients)?;
         let begin_ns = load.now_ns();
-        let lags = tokio::spawn(sample_lag(clients.clone(), self.experiment.length_ms));
+        let lags = tokio::spawn(lag_samples::collect(
+            clients.clone(),
+            KEYSPACE,
+            self.keyspace.policy.mode,
+            self.experiment.length_ms,
+        ));
         let mut period = FaultPeriod::new(self.experiment, begin_ns);
         let injected = Box::pin(self.inject_faults(&mut cluster, steps, &load, &mut period)).await;
         let exited = cluster.backend.exited_nodes()?;
@@ -256,41 +261,4 @@ impl RealTrial<'_> {
         }
         Ok(state)
     }
-}
-
-/// Samples how far each zone's replication lags behind the other zones, once for each data point of
-/// the report's time series.
-async fn sample_lag(
-    clients: Vec<Client>,
-    length_ms: u64,
-) -> Vec<std::collections::BTreeMap<String, u64>> {
-    let step_ms = time_series::step_ms(length_ms);
-    let mut ticks = tokio::time::interval(Duration::from_millis(step_ms));
-    let mut lags = Vec::new();
-    let Some(client) = clients.first() else {
-        return lags;
-    };
-    for _ in 0..length_ms / step_ms {
-        ticks.tick().await;
-        let request = admin::LagRequest {
-            keyspace: KEYSPACE.to_owned(),
-        };
-        let admin = client.admin();
-        let responses = admin.each_zone(|node| {
-            let request = request.clone();
-            async move { node.lag(request).await }
-        });
-        let mut lag_by_zone = std::collections::BTreeMap::new();
-        for row in responses
-            .await
-            .into_iter()
-            .flatten()
-            .flat_map(|response| response.rows)
-        {
-            let lag = lag_by_zone.entry(row.to).or_insert(0);
-            *lag = row.lag_ms.max(*lag);
-        }
-        lags.push(lag_by_zone);
-    }
-    lags
 }

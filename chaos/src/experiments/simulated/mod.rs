@@ -17,6 +17,7 @@ use super::experiment::{
     ClusterTopology, Experiment, ExperimentKeyspace, ExperimentLoad, ReadConsistency,
 };
 use super::outcome::KeyspaceRun;
+use super::time_series::OPERATION_TIMEOUT_NS;
 use super::{time_series, unreplicated_writes};
 use crate::sim::fault_script::{ScriptedFault, count_alters};
 use crate::sim::nemesis::FaultKind;
@@ -35,9 +36,6 @@ use verdicts::build_verdicts;
 /// The time reserved for bootstrap, which needs all nodes of the cluster. Faults and reported
 /// measurements start after this time.
 const BOOTSTRAP_NS: u64 = 3 * SEC;
-
-/// The time after which a client gives up on an operation.
-const OPERATION_TIMEOUT_NS: u64 = 3 * SEC;
 
 /// One simulated run of an experiment, for one keyspace and one seed.
 pub(super) struct SimulatedTrial<'a> {
@@ -76,7 +74,10 @@ impl SimulatedTrial<'_> {
                     .collect();
                 let is_mirror = self.keyspace.policy.mode == Mode::Snapshot
                     && self.keyspace.policy.home != Some(zone_id(zone));
-                if !is_mirror {
+                if is_mirror {
+                    let age_ms = |time: &u64| Some(arrivals.mirror_age_ns(zone, *time)? / MS);
+                    series.lag_ms = times.iter().map(age_ms).collect();
+                } else {
                     let lags = arrivals.lag_ns(zone, &times).into_iter();
                     series.lag_ms = lags.map(|ns| Some(ns / MS)).collect();
                 }

@@ -190,6 +190,9 @@ impl World {
                 let operation = self.history.operations.get(running.operation);
                 let keyspace = operation.map_or(KeyspaceId::DEFAULT, |op| op.keyspace);
                 let zone = running.action.visited_zone().unwrap_or(client.zone);
+                if let Some(arrivals) = &mut self.arrivals {
+                    arrivals.record_mirror_read(now, zone, stamp.age_ms);
+                }
                 let read = MirrorRead {
                     now,
                     zone,
