@@ -46,8 +46,9 @@ async fn values_and_a_delete_from_a_partition_are_read_and_merged() {
     );
     assert_eq!(a.request("wait 1 100"), ":0");
     expect_reply(&mut a, "kv.get cart level zones:2", "ZONES_SHORT");
-    b.request(&format!("kv.del cart context {before}"));
+    // In this order, because a put to a key without a value replaces its tombstones.
     b.request(&format!("kv.put cart rug context {before}"));
+    b.request(&format!("kv.del cart context {before}"));
     for node in [0, 1] {
         let heal = admin::FaultHealRequest::default();
         cluster.admin(node).await.fault_heal(heal).await.unwrap();
