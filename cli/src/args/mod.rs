@@ -229,7 +229,7 @@ pub(crate) enum ClusterCommand {
     /// Stream changes to a key or a prefix
     Watch(WatchArgs),
     /// Import keys from a JSON, CSV or TSV file, or from Redis
-    Import(ImportArgs),
+    Import(Box<ImportArgs>),
     /// Export keys and values to a JSON, CSV or TSV file
     Export(ExportArgs),
     /// Create and manage backups in a directory or an S3 bucket

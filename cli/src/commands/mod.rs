@@ -72,7 +72,7 @@ async fn dispatch(app: &mut App<'_>, command: ClusterCommand) -> CommandResult {
         ClusterCommand::Expire(args) => keys::expiry::expire(app, args).await,
         ClusterCommand::Txn(args) => Box::pin(txn::run(app, args)).await,
         ClusterCommand::Watch(args) => keys::watch::run(app, args).await,
-        ClusterCommand::Import(args) => transfer::import(app, args).await,
+        ClusterCommand::Import(args) => transfer::import(app, *args).await,
         ClusterCommand::Export(args) => transfer::export(app, args).await,
         ClusterCommand::Backup(command) => Box::pin(backup::run(app, *command)).await,
         ClusterCommand::Restore(args) => Box::pin(backup::restore(app, *args)).await,

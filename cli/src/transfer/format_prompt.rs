@@ -72,7 +72,7 @@ fn parse_import_args(line: &[String], options: &[String]) -> Option<ImportArgs> 
         return None;
     };
     if let ClusterCommand::Import(args) = *command {
-        return Some(args);
+        return Some(*args);
     }
     None
 }

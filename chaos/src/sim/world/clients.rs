@@ -136,8 +136,6 @@ impl World {
     }
 
     pub(super) fn on_response(&mut self, id: u64, result: Result<Response, Error>) {
-        let now = self.queue.now();
-
         if id >> 32 == WORLD_CLIENT {
             self.liveness.responses.insert(id, result);
             return;
@@ -174,6 +172,11 @@ impl World {
             self.on_txn_result(txn_request, Some(result));
             return;
         }
+        self.on_client_response(id, result);
+    }
+
+    fn on_client_response(&mut self, id: u64, result: Result<Response, Error>) {
+        let now = self.queue.now();
         let (index, attempt) = split_attempt_id(id);
         let Some(client) = self.clients.get_mut(index) else {
             return;
