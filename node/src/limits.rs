@@ -10,6 +10,16 @@ pub(crate) const DEADLINE_DEFAULT: Duration = Duration::from_secs(5);
 /// by retrying.
 pub(crate) const DEADLINE_MAX: Duration = Duration::from_mins(1);
 
+/// Number of tables that stay open even with a low open file limit. They hold 16 GiB.
+pub(crate) const TABLES_OPEN_MIN: usize = 256;
+
+/// Maximum number of open tables, which hold 2 TiB. A read of any other table first reopens it.
+pub(crate) const TABLES_OPEN_MAX: usize = 32_768;
+
+/// Maximum number of range reads for other nodes that one core has waiting or running. Each holds a snapshot
+/// of the store. It allows 16 concurrent scans of a keyspace with the most shards.
+pub(crate) const PEER_READS_MAX: usize = 4_096;
+
 /// How long the node retries a Redis command by default. It is below the timeouts of common clients, which
 /// would otherwise send the command again.
 pub(crate) const REDIS_ANSWER_DEFAULT: Duration = Duration::from_millis(1_800);

@@ -1,11 +1,13 @@
 //! Raises the process's open file limit and determines how many file descriptors are available for
-//! connections.
+//! connections and for the tables of the store.
 
 use az::SaturatingAs;
-use meridian_storage::RocksOptions;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use crate::limits::{CONNECTIONS_MAX, CONNECTIONS_MIN, EXCESS_CONNECTIONS_MAX, SCRAPERS_MAX};
+use crate::limits::{
+    CONNECTIONS_MAX, CONNECTIONS_MIN, EXCESS_CONNECTIONS_MAX, SCRAPERS_MAX, TABLES_OPEN_MAX,
+    TABLES_OPEN_MIN,
+};
 
 /// File descriptors reserved for the store's files other than open tables (logs, the manifest,
 /// tables being written) and for the process itself.
@@ -19,17 +21,18 @@ const LINKS_PER_NODE: usize = 10;
 /// has a framed connection instead of two of the classes.
 const OUTGOING_LINKS_PER_NODE: usize = 4;
 
-/// The maximum numbers of client and peer connections.
+/// The maximum numbers of client and peer connections, and of open tables.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ConnectionLimits {
     pub(crate) clients: usize,
     pub(crate) links: usize,
+    pub(crate) tables: usize,
 }
 
 /// Raises the open file limit as far as needed, and derives the connection limits for a cluster of
 /// `nodes` nodes.
 pub(crate) fn allocate(nodes: usize) -> ConnectionLimits {
-    let target = reserved_fds(nodes) + CONNECTIONS_MAX;
+    let target = reserved_fds(nodes) + CONNECTIONS_MAX + TABLES_OPEN_MAX;
     let limit = raise_fd_limit(target.saturating_as::<u64>());
     let limits = ConnectionLimits::from_fd_limit(limit.saturating_as::<usize>(), nodes);
     let clients = limits.clients;
@@ -43,7 +46,8 @@ pub(crate) fn allocate(nodes: usize) -> ConnectionLimits {
         tracing::info!(
             limit,
             clients,
-            "derived the maximum number of client connections from the open file limit"
+            tables = limits.tables,
+            "derived the maximum numbers of client connections and open tables from the open file limit"
         );
     }
     limits
@@ -52,7 +56,7 @@ pub(crate) fn allocate(nodes: usize) -> ConnectionLimits {
 /// Returns the number of file descriptors that are not available for client connections.
 const fn reserved_fds(nodes: usize) -> usize {
     let links = (LINKS_PER_NODE + OUTGOING_LINKS_PER_NODE) * nodes;
-    RocksOptions::TABLES_OPEN_MAX + MISC_FILES + links + EXCESS_CONNECTIONS_MAX + SCRAPERS_MAX
+    TABLES_OPEN_MIN + MISC_FILES + links + EXCESS_CONNECTIONS_MAX + SCRAPERS_MAX
 }
 
 impl ConnectionLimits {
@@ -61,6 +65,8 @@ impl ConnectionLimits {
         Self {
             clients: available.clamp(CONNECTIONS_MIN, CONNECTIONS_MAX),
             links: LINKS_PER_NODE * nodes,
+            tables: (TABLES_OPEN_MIN + available.saturating_sub(CONNECTIONS_MAX))
+                .min(TABLES_OPEN_MAX),
         }
     }
 }
@@ -98,6 +104,16 @@ mod tests {
         assert_eq!(clients(256), CONNECTIONS_MIN);
         assert_eq!(clients(usize::MAX), CONNECTIONS_MAX);
         assert_eq!(ConnectionLimits::from_fd_limit(256, 9).links, 90);
+    }
+
+    #[test]
+    fn tables_get_the_descriptors_that_connections_leave() {
+        let tables = |limit| ConnectionLimits::from_fd_limit(limit, 9).tables;
+        let limits = [0, reserved_fds(9) + CONNECTIONS_MAX + 700, usize::MAX];
+        assert_eq!(
+            limits.map(tables),
+            [TABLES_OPEN_MIN, TABLES_OPEN_MIN + 700, TABLES_OPEN_MAX]
+        );
     }
 
     #[test]

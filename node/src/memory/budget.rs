@@ -1,7 +1,7 @@
 //! Divides a node's memory limit among its caches and buffers.
 //!
-//! Each gets a fixed share of the limit, and never more than it gets without a limit. The shares add
-//! up to about half. The other half is for the copies that a write goes through on its way to the
+//! Each gets a fixed share of the limit, and only the block cache gets more than without a limit. The shares
+//! add up to about half. The other half is for the copies that a write goes through on its way to the
 //! disk and to other nodes, the allocator's fragmentation, the code and the page cache.
 
 use az::SaturatingAs;
@@ -73,9 +73,12 @@ impl MemoryBudget {
 
     /// Returns the defaults of the `[store]` section.
     pub(crate) fn default_store(self) -> RocksOptions {
-        let unlimited = RocksOptions::default();
+        let cpus = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
+        let unlimited = RocksOptions::for_cpus(cpus.saturating_as());
         RocksOptions {
-            block_cache_bytes: self.share(8, MIB, unlimited.block_cache_bytes),
+            block_cache_bytes: self
+                .limit_bytes
+                .map_or(unlimited.block_cache_bytes, |limit| (limit / 8).max(MIB)),
             write_buffer_bytes: self.share(16 * WRITE_BUFFERS, MIB, unlimited.write_buffer_bytes),
             ..unlimited
         }
@@ -165,6 +168,16 @@ mod tests {
                 assert_eq!(budget.warning(cache_bytes(budget, cpus)), None);
             }
         }
+    }
+
+    #[test]
+    fn block_cache_grows_with_the_memory() {
+        let cache = |limit| {
+            MemoryBudget::new(Some(limit))
+                .default_store()
+                .block_cache_bytes
+        };
+        assert_eq!([1, 64 << 30].map(cache), [MIB, 8 << 30]);
     }
 
     #[test]

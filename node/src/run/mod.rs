@@ -212,14 +212,17 @@ async fn serve(config: NodeConfig) -> Result<AfterStop, RunError> {
         &config.node.name,
         LOCK_TIMEOUT,
     )?;
-    let config = damage_recovery::prepare(config)?;
+    let mut config = damage_recovery::prepare(config)?;
+    let max_connections = fd_budget::allocate(config.cluster.nodes.len());
+    config.store.tables_open_max = max_connections.tables;
+
     let engine: Arc<dyn Engine> =
         match DiskEngine::open(dir.store_dir(), &config.store, value_locator::locate) {
             Ok(engine) => Arc::new(engine),
             Err(error) => return damage_recovery::after_open_failure(&config, &tls, error).await,
         };
     let config = stored_catalog::apply_stored_zone(config, &*engine);
-    let error = match Box::pin(serve_store(&config, &dir, &engine, &tls)).await {
+    let error = match Box::pin(serve_store(&config, &dir, &engine, &tls, max_connections)).await {
         Err(error @ (RunError::Poisoned(_) | RunError::Core(_))) => error,
         outcome => return outcome,
     };
@@ -241,8 +244,8 @@ async fn serve_store(
     dir: &DataDir,
     engine: &Arc<dyn Engine>,
     tls: &Arc<NodeTls>,
+    max_connections: ConnectionLimits,
 ) -> Result<AfterStop, RunError> {
-    let max_connections = fd_budget::allocate(config.cluster.nodes.len());
     let listeners = BoundListeners::bind(config, max_connections, tls).await?;
     let node = RunningNode::start(config, Arc::clone(engine), tls).await?;
     let _certificates = tls.spawn_reloader();

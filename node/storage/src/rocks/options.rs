@@ -3,8 +3,8 @@
 use az::SaturatingAs;
 use rocksdb::statistics::StatsLevel;
 use rocksdb::{
-    BlockBasedOptions, Cache, ColumnFamilyDescriptor, DBCompressionType, DBRecoveryMode, LogLevel,
-    Options,
+    BlockBasedIndexType, BlockBasedOptions, Cache, ColumnFamilyDescriptor, DBCompressionType,
+    DBRecoveryMode, LogLevel, Options,
 };
 
 use super::column_family::ColumnFamilyId;
@@ -21,6 +21,8 @@ const WRITE_BUFFER_DIVISOR: u64 = 128;
 const WAL_DIVISOR: u64 = 16;
 /// The maximum size of one compaction. Larger compactions would delay reads and writes.
 const COMPACTION_BYTES_MAX: u64 = 256 * MIB;
+/// The maximum number of concurrent compactions. Four reach the default limit on their write rate.
+const COMPACTION_THREADS_MAX: u32 = 4;
 /// The number of SST files of the next level that one compaction should cover.
 const TABLES_PER_COMPACTION: u64 = 4;
 /// The number of write buffers (memtables) per column family. One is being filled, and the others
@@ -59,6 +61,10 @@ pub struct RocksOptions {
     pub accept_torn_log: bool,
     /// Whether tables are compacted. A compaction that reads a damaged table stops the engine.
     pub compactions: bool,
+    /// The maximum number of concurrent compactions. Fewer run if `reserve_bytes` has no room for their output.
+    pub compaction_threads: u32,
+    /// The maximum number of open SST files. They share the process's file descriptor limit with its sockets.
+    pub tables_open_max: usize,
 }
 
 impl Default for RocksOptions {
@@ -71,14 +77,31 @@ impl Default for RocksOptions {
             reserve_bytes: 256 * MIB,
             accept_torn_log: false,
             compactions: true,
+            compaction_threads: 1,
+            tables_open_max: 256,
         }
     }
 }
 
 impl RocksOptions {
-    /// The maximum number of open SST files. They share the process's file descriptor limit with
-    /// its sockets.
-    pub const TABLES_OPEN_MAX: usize = 256;
+    /// Returns the defaults for a machine with `cpus` CPUs, a quarter of which may compact.
+    pub fn for_cpus(cpus: u32) -> Self {
+        let compaction_threads = (cpus / 4).clamp(1, COMPACTION_THREADS_MAX);
+        Self {
+            compaction_threads,
+            reserve_bytes: u64::from(compaction_threads) * COMPACTION_BYTES_MAX,
+            ..Self::default()
+        }
+    }
+
+    /// Returns the number of concurrent compactions, plus one for flushes.
+    fn background_jobs(&self) -> i32 {
+        let fitting = self.reserve_bytes / self.compaction_bytes();
+        1 + fitting
+            .min(self.compaction_threads.into())
+            .max(1)
+            .saturating_as::<i32>()
+    }
 
     /// Returns these options scaled to a file system of `total_bytes`. On a small file system, less
     /// space is kept free for flushes, so the write buffers, which must all fit into that space,
@@ -153,8 +176,8 @@ pub(super) fn db_options(options: &RocksOptions, recovery: DBRecoveryMode) -> Op
     db.set_auto_tuned_ratelimiter(rate_max, REFILL_PERIOD_US, RATE_LIMITER_FAIRNESS);
     // Compactions run at normal priority. At a lower priority, other busy programs on the machine
     // would starve them, and writes would stall.
-    db.set_max_background_jobs(2);
-    db.set_max_open_files(RocksOptions::TABLES_OPEN_MAX.saturating_as::<i32>());
+    db.set_max_background_jobs(options.background_jobs());
+    db.set_max_open_files(options.tables_open_max.saturating_as::<i32>());
     db.set_log_level(LogLevel::Warn);
     db.set_keep_log_file_num(4);
     db.set_max_log_file_size(to_usize(8 * MIB));
@@ -196,7 +219,7 @@ const L0_COMPACTION_TRIGGER: i32 = 6;
 /// The length of the key prefix that identifies a record kind and a shard. In the log column
 /// family, the longer prefix `ACTOR_BYTES` also identifies an actor (the Raft group instance that
 /// issued a write) in that shard.
-const KIND_AND_SHARD_BYTES: usize = 7;
+pub(super) const KIND_AND_SHARD_BYTES: usize = 7;
 const ACTOR_BYTES: usize = KIND_AND_SHARD_BYTES + 8;
 
 /// Returns options that start each memtable insertion at the position of the last key with the same
@@ -229,6 +252,11 @@ fn state_family_options(options: &RocksOptions, cache: &Cache) -> Options {
     let mut table = table_options(cache);
     table.set_bloom_filter(10.0, false);
     table.set_block_size(8 << 10);
+    // A cache miss then reads 4 KiB of an index or a filter, instead of the hundreds of kB of a whole file's.
+    table.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
+    table.set_partition_filters(true);
+    table.set_pin_top_level_index_and_filter(true);
+
     let mut family = with_insert_hint(KIND_AND_SHARD_BYTES);
     family.set_block_based_table_factory(&table);
     family.set_write_buffer_size(to_usize(options.write_buffer_bytes));
@@ -300,6 +328,17 @@ mod tests {
         let buffers = u64::from(WRITE_BUFFERS.unsigned_abs()) * 2;
         assert!(buffers * options.write_buffer_bytes <= options.reserve_bytes);
         assert!(buffers * 8 <= WRITE_BUFFER_DIVISOR);
+    }
+
+    #[test]
+    fn compactions_grow_with_the_cpus_as_far_as_the_reserve_has_room() {
+        let jobs = |cpus, disk_bytes| {
+            RocksOptions::for_cpus(cpus)
+                .scaled_to_disk(disk_bytes)
+                .background_jobs()
+        };
+        assert_eq!([0, 2, 8, 64].map(|cpus| jobs(cpus, 1 << 40)), [2, 2, 3, 5]);
+        assert_eq!([0, 4 << 30].map(|disk_bytes| jobs(64, disk_bytes)), [2, 3]);
     }
 
     #[test]
