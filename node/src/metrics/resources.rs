@@ -45,6 +45,7 @@ pub(crate) struct ResourceMetrics {
     write_stall: Counter<f64, AtomicU64>,
     cache_hits: Counter,
     cache_misses: Counter,
+    cache_bytes: Gauge,
     cpu: Counter<f64, AtomicU64>,
     memory: Gauge,
     memory_limit: Gauge,
@@ -84,6 +85,8 @@ impl ResourceMetrics {
         all.register("block_cache_hits", help, self.cache_hits.clone());
         let help = "Reads of a block from a file";
         all.register("block_cache_misses", help, self.cache_misses.clone());
+        let help = "Memory that the block cache uses";
+        all.register_with_unit("block_cache", help, Unit::Bytes, self.cache_bytes.clone());
 
         let help = "CPU time of this process";
         all.register_with_unit("process_cpu", help, Unit::Seconds, self.cpu.clone());
@@ -125,6 +128,7 @@ impl ResourceMetrics {
         );
         self.cache_hits.inner().store(stats.cache_hits, Relaxed);
         self.cache_misses.inner().store(stats.cache_misses, Relaxed);
+        self.cache_bytes.set(stats.cache_bytes.saturating_as());
     }
 }
 

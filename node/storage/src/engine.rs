@@ -167,6 +167,8 @@ pub struct EngineStats {
     pub cache_hits: u64,
     /// The reads of a block that was not.
     pub cache_misses: u64,
+    /// The size of the cached blocks.
+    pub cache_bytes: u64,
 }
 
 /// Specifies whether a write waits for an fsync.

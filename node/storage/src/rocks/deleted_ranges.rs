@@ -1,8 +1,8 @@
-//! Frees the disk space of deleted key ranges while space is scarce.
+//! Frees the disk space of deleted key ranges.
 //!
 //! A range deletion is a single record, so `reclaim_space` does not notice how much it has deleted,
-//! and RocksDB compacts it only after further writes. Cancelling a copy must free its space without
-//! those.
+//! and RocksDB compacts it only after further writes. Deleting a keyspace or cancelling a copy must
+//! free its space without those.
 
 use std::collections::VecDeque;
 use std::ops::ControlFlow;
@@ -12,6 +12,7 @@ use bytes::Bytes;
 
 use super::column_family::ColumnFamilyId;
 use super::free_space::FreeSpace;
+use super::options::KIND_AND_SHARD_BYTES;
 use super::scan::{self, ScanDirection};
 use super::{SharedDb, errors};
 use crate::StorageError;
@@ -20,8 +21,11 @@ use crate::StorageError;
 /// ranges per shard.
 const RANGES_MAX: usize = 8_192;
 
-/// The minimum size of a deleted range that is worth a compaction.
-const RANGE_BYTES_MIN: u64 = 256 << 10;
+/// The minimum size of a deleted range that is worth a compaction while space is scarce.
+const SCARCE_RANGE_BYTES_MIN: u64 = 256 << 10;
+
+/// The same with ample space. The compaction also rewrites the two tables at the ends of the range.
+const RANGE_BYTES_MIN: u64 = 2 << 20;
 
 /// A range deletion, and a sequence number from which snapshots include it.
 pub(super) struct DeletedRange {
@@ -46,12 +50,16 @@ impl SharedDb {
         ranges.push_back(DeletedRange { from, to, sequence });
     }
 
-    /// Compacts the deleted ranges that no open snapshot still reads, if disk space is scarce.
+    /// Compacts the deleted ranges that no open snapshot still reads.
     pub(super) fn compact_deleted_ranges(&self) -> Result<(), StorageError> {
-        if !FreeSpace::measure(&self.path)?.is_scarce(self.space.reserve_bytes()) {
-            self.lock_deleted_ranges().clear();
-            return Ok(());
-        }
+        let bytes_min = if FreeSpace::measure(&self.path)?.is_scarce(self.space.reserve_bytes()) {
+            SCARCE_RANGE_BYTES_MIN
+        } else {
+            // Only the erasure of a shard remains. A truncated log gets further writes, which compact it.
+            self.lock_deleted_ranges()
+                .retain(|range| range.to.len() <= KIND_AND_SHARD_BYTES);
+            RANGE_BYTES_MIN
+        };
 
         let oldest = self
             .db
@@ -69,11 +77,11 @@ impl SharedDb {
         drop(ranges);
 
         due.iter()
-            .try_for_each(|range| self.compact_if_empty(range))
+            .try_for_each(|range| self.compact_if_empty(range, bytes_min))
     }
 
-    fn compact_if_empty(&self, range: &DeletedRange) -> Result<(), StorageError> {
-        if self.table_bytes(&range.from, &range.to)? < RANGE_BYTES_MIN {
+    fn compact_if_empty(&self, range: &DeletedRange, bytes_min: u64) -> Result<(), StorageError> {
+        if self.table_bytes(&range.from, &range.to)? < bytes_min {
             return Ok(());
         }
 

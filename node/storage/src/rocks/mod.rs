@@ -24,6 +24,7 @@ mod options;
 mod reclaim_space;
 mod recovery;
 mod scan;
+mod slow_ranges;
 mod value_files;
 mod view;
 mod wal;
@@ -34,7 +35,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use rocksdb::properties::ESTIMATE_PENDING_COMPACTION_BYTES;
+use rocksdb::properties::{BLOCK_CACHE_USAGE, ESTIMATE_PENDING_COMPACTION_BYTES};
 use rocksdb::statistics::Ticker;
 use rocksdb::{
     Cache, ColumnFamily, DBWithThreadMode, ReadOptions, SingleThreaded, WriteBatch, WriteOptions,
@@ -49,6 +50,7 @@ use deleted_ranges::DeletedRanges;
 use free_space::SpaceBudget;
 use reclaim_space::SpaceReclaimer;
 use scan::ScanDirection;
+use slow_ranges::SlowRanges;
 
 pub use disk_engine::DiskEngine;
 pub use options::RocksOptions;
@@ -87,6 +89,7 @@ struct SharedDb {
     synced_to: AtomicU64,
     space: SpaceBudget,
     deleted_ranges: DeletedRanges,
+    slow_ranges: SlowRanges,
     point_read: ReadOptions,
     synced_write: WriteOptions,
     buffered_write: WriteOptions,
@@ -124,6 +127,7 @@ impl RocksEngine {
             cache_bytes,
             space: SpaceBudget::new(path, options.reserve_bytes, free_space::AMPLIFICATION),
             deleted_ranges: DeletedRanges::default(),
+            slow_ranges: SlowRanges::default(),
             point_read,
             synced_write: synced,
             buffered_write: WriteOptions::default(),
@@ -282,7 +286,14 @@ impl SharedDb {
                 .unwrap_or(0);
         }
 
+        let cached = self.db.property_int_value_cf(
+            self.family_handle(ColumnFamilyId::State)?,
+            BLOCK_CACHE_USAGE,
+        );
         Ok(EngineStats {
+            cache_bytes: cached
+                .map_err(|error| self.record_error(&error))?
+                .unwrap_or(0),
             compaction_debt_bytes,
             write_stall_us: self.db_options.get_ticker_count(Ticker::StallMicros),
             cache_hits: self.db_options.get_ticker_count(Ticker::BlockCacheHit),

@@ -13,7 +13,7 @@
 //! than is free is skipped.
 //!
 //! A range deletion counts as a single record here. The same thread handles those in
-//! `deleted_ranges`.
+//! `deleted_ranges`, and the deletions that slow scans down in `slow_ranges`.
 
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::sync::{Arc, Weak};
@@ -21,7 +21,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use az::SaturatingAs;
-use rocksdb::properties;
+use rocksdb::{BottommostLevelCompaction, CompactOptions, properties};
 
 use super::background_threads::{self, FailureLog};
 use super::column_family::ColumnFamilyId;
@@ -109,6 +109,21 @@ impl SharedDb {
                 let handle = self.family_handle(family)?;
                 self.db
                     .compact_range_cf(handle, Some(&range.from), Some(&range.to));
+            } else if family == ColumnFamilyId::State
+                && !is_low_on_space
+                && let Some(range) = self
+                    .slow_ranges
+                    .take_due(|range| compaction_cost_bytes(&tables, &range.from, &range.to))
+            {
+                // Otherwise a table of deletions may only be moved to the bottom level.
+                let mut options = CompactOptions::default();
+                options.set_bottommost_level_compaction(BottommostLevelCompaction::ForceOptimized);
+                self.db.compact_range_cf_opt(
+                    self.family_handle(family)?,
+                    Some(&range.from),
+                    Some(&range.to),
+                    &options,
+                );
             }
         }
         Ok(is_low_on_space)
@@ -148,6 +163,20 @@ impl SharedDb {
         });
         Ok(std::iter::once(buffers).chain(tables).collect())
     }
+}
+
+/// Estimates the bytes that a compaction of a range reads. A table of level 0 spans all keys, so the whole
+/// next level is rewritten with it.
+fn compaction_cost_bytes(tables: &[TableStats], from: &[u8], to: &[u8]) -> u64 {
+    let base_level = tables
+        .iter()
+        .map(|table| table.level)
+        .filter(|level| *level > 0)
+        .min();
+    let is_read = |table: &&TableStats| {
+        table.level <= base_level.unwrap_or(0) || (*table.from <= *to && *from <= *table.to)
+    };
+    tables.iter().filter(is_read).map(|table| table.bytes).sum()
 }
 
 /// Parses the number from an SST file name such as `/000123.sst`.
@@ -370,6 +399,81 @@ mod tests {
         let process_nice = nice(&std::fs::read_to_string("/proc/self/stat").unwrap());
         assert!(compacting.peek().is_some());
         compacting.for_each(|stat| assert_eq!(nice(&stat), process_nice));
+    }
+
+    /// Opens an engine without a background thread, and stores 20,000 records under the prefix 1.
+    fn filled(dir: &tempfile::TempDir, value_bytes: usize) -> (RocksEngine, Vec<Vec<u8>>) {
+        let options = RocksOptions {
+            compactions: false,
+            ..RocksOptions::default()
+        };
+        let engine = RocksEngine::open(dir.path(), &options).unwrap();
+        let keys: Vec<_> = (0..20_000)
+            .map(|number| format!("\x01{number:08}").into_bytes())
+            .collect();
+
+        let mut batch = Batch::new();
+        for key in &keys {
+            batch.put(key.clone(), vec![7; value_bytes]);
+        }
+        engine.write(&batch, Durability::Buffered).unwrap();
+        (engine, keys)
+    }
+
+    #[test]
+    fn erased_range_is_freed_once_no_view_reads_it() {
+        let dir = tempfile::tempdir().unwrap();
+        let (engine, _) = filled(&dir, 200);
+        engine
+            .inner
+            .db
+            .flush_cf(engine.inner.family_handle(ColumnFamilyId::State).unwrap())
+            .unwrap();
+        let size = || {
+            engine
+                .inner
+                .reclaim_space()
+                .and_then(|_| engine.inner.table_bytes(&[1], &[2]))
+                .unwrap()
+        };
+
+        let (view, mut batch) = (engine.view().unwrap(), Batch::new());
+        batch.delete_range(vec![1], vec![2]);
+        engine.write(&batch, Durability::Buffered).unwrap();
+        assert!(size() > 3 * MIB);
+
+        drop(view);
+        assert_eq!(size(), 0);
+    }
+
+    #[test]
+    fn deletions_are_compacted_only_if_scans_keep_skipping_them() {
+        let dir = tempfile::tempdir().unwrap();
+        let (engine, keys) = filled(&dir, 1);
+        let mut batch = Batch::new();
+        for key in keys {
+            batch.delete(key);
+        }
+        engine.write(&batch, Durability::Buffered).unwrap();
+        let entries = || {
+            engine.inner.reclaim_space().unwrap();
+            engine
+                .inner
+                .table_stats(ColumnFamilyId::State)
+                .unwrap()
+                .iter()
+                .map(|table| table.entries)
+                .sum::<u64>()
+        };
+        assert_eq!(entries(), 40_000);
+
+        for _ in 0..10 {
+            crate::Read::scan(&engine, &[1], &[2], &mut |_, _| {
+                unreachable!("all are deleted")
+            })
+            .unwrap();
+        }
+        assert_eq!(entries(), 0);
     }
 
     #[test]

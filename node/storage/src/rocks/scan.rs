@@ -5,6 +5,7 @@ use std::ops::ControlFlow;
 use rocksdb::{ColumnFamily, DBRawIteratorWithThreadMode, ReadOptions, SnapshotWithThreadMode};
 
 use super::column_family::ColumnFamilyId;
+use super::slow_ranges::{SKIPS_MIN, SkipCounter};
 use super::{Db, SharedDb};
 use crate::{ScanCallback, StorageError};
 
@@ -76,8 +77,18 @@ pub(super) fn scan_source(
         options.fill_cache(fill_cache);
         options.set_iterate_lower_bound(from);
         options.set_iterate_upper_bound(to);
-        let entries = source.iterator(inner.family_handle(family)?, options);
-        let flow = visit_entries(entries, direction, visit);
+        let mut entries = source.iterator(inner.family_handle(family)?, options);
+
+        let counter = (family == ColumnFamilyId::State).then(SkipCounter::start);
+        let flow = visit_entries(&mut entries, direction, visit);
+        if let Some(skips @ SKIPS_MIN..) = counter.map(SkipCounter::stop) {
+            let (from, to) = match direction {
+                ScanDirection::Forward => (from, entries.key().unwrap_or(to)),
+                ScanDirection::Backward => (entries.key().unwrap_or(from), to),
+            };
+            inner.slow_ranges.record(from, to, skips);
+        }
+
         if flow.map_err(|error| inner.record_error(&error))?.is_break() {
             break;
         }
@@ -86,7 +97,7 @@ pub(super) fn scan_source(
 }
 
 fn visit_entries(
-    mut entries: RawIterator<'_>,
+    entries: &mut RawIterator<'_>,
     direction: ScanDirection,
     visit: &mut ScanCallback<'_>,
 ) -> Result<ControlFlow<()>, rocksdb::Error> {
