@@ -19,8 +19,8 @@
 //!
 //! Invariants:
 //! * A record is on disk only if every value that it points to is on disk.
-//! * Only a synced write appends values. A buffered write points to values that are already in a
-//!   file, and keeps all others inline.
+//! * A buffered write points to values that are already in a file, and keeps the others inline. It
+//!   appends values only if a record has many, which later writes would copy again.
 //! * A store does not open if a record refers to a missing file.
 //! * Until [`Engine::enable_value_log`] is called, records are stored exactly as the underlying
 //!   engine would store them, so an older release can read them.

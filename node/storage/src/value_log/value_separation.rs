@@ -9,7 +9,13 @@ use bytes::Bytes;
 
 use super::pointer::{self, EXTERNAL_VALUES_MAX, ExternalValue, ValuePointer};
 use super::{DamagedValue, ValueLogEngine, back_references};
-use crate::{Batch, Durability, Op, StorageError};
+use crate::{Batch, Durability, LOG_FAMILY_FIRST, Op, StorageError};
+
+/// From this number of values, a long-lived record is *crowded*: every write to its key would copy them all.
+const CROWDED_VALUES_MIN: usize = 4;
+
+/// The size from which a value of a crowded record is worth a pointer and a read of its own.
+const CROWDED_VALUE_BYTES_MIN: usize = 512;
 
 /// A value within a record that is large enough to be stored in a value file.
 struct LargeValue {
@@ -25,6 +31,7 @@ struct LargeRecord<'a> {
     op_index: usize,
     record: &'a Bytes,
     values: Vec<LargeValue>,
+    is_crowded: bool,
 }
 
 impl<'a> LargeRecord<'a> {
@@ -32,6 +39,14 @@ impl<'a> LargeRecord<'a> {
     fn content(&self, value: &LargeValue) -> (u32, &'a [u8]) {
         let bytes = self.record.get(value.range.clone());
         (value.checksum, bytes.unwrap_or_default())
+    }
+
+    /// Returns whether the record is crowded with at least `bytes_min` of values that are in no file.
+    fn needs_spill(&self, bytes_min: usize) -> bool {
+        let inline = self.values.iter().filter(|value| value.pointer.is_none());
+        self.is_crowded
+            && inline.clone().count() >= CROWDED_VALUES_MIN
+            && inline.map(|value| value.range.len()).sum::<usize>() >= bytes_min
     }
 
     fn external_values(&self) -> Vec<ExternalValue> {
@@ -88,25 +103,45 @@ impl ValueLogEngine {
             let Some((key, record, damaged)) = as_put(change) else {
                 continue;
             };
-            let mut values = Vec::new();
-            if record.len() >= self.options.value_bytes_min && is_enabled {
-                let bytes_min = self.options.value_bytes_min;
-                (self.options.locate)(key, record, bytes_min, &mut |range| {
-                    let is_stand_in = damaged.iter().any(|value| value.range() == range);
-                    if values.len() < EXTERNAL_VALUES_MAX && !is_stand_in {
-                        values.push(self.look_up_value(record, range));
-                    }
-                });
+
+            let mut ranges = Vec::new();
+            let bytes_min = self.options.value_bytes_min;
+            let may_be_crowded =
+                record.len() >= self.spill_bytes_min() && key.first() < Some(&LOG_FAMILY_FIRST);
+            if record.len() >= bytes_min && is_enabled {
+                let located_min = if may_be_crowded {
+                    bytes_min.min(CROWDED_VALUE_BYTES_MIN)
+                } else {
+                    bytes_min
+                };
+                (self.options.locate)(key, record, located_min, &mut |range| ranges.push(range));
             }
+
+            let is_crowded = may_be_crowded && ranges.len() >= CROWDED_VALUES_MIN;
+            ranges.retain(|range| {
+                (is_crowded || range.len() >= bytes_min)
+                    && !damaged.iter().any(|value| value.range() == *range)
+            });
+            let ranges = ranges.into_iter().take(EXTERNAL_VALUES_MAX);
+            let values: Vec<_> = ranges
+                .map(|range| self.look_up_value(record, range))
+                .collect();
             if !values.is_empty() || !damaged.is_empty() || pointer::has_header(record) {
                 found.push(LargeRecord {
                     op_index,
                     record,
                     values,
+                    is_crowded,
                 });
             }
         }
         found
+    }
+
+    /// Returns the size from which the inline values of a crowded record justify an fsync. It is lower than
+    /// for other values, which are written only once.
+    const fn spill_bytes_min(&self) -> usize {
+        self.options.write_bytes_min / 2
     }
 
     /// Computes the checksum of the value at `range`, and looks for a recently written copy of it.
@@ -123,7 +158,18 @@ impl ValueLogEngine {
     /// Appends and syncs the values that are not in a value file yet, if their total size justifies
     /// an extra fsync. Equal values are written only once, but each counts toward that size, because the
     /// WAL would store every copy.
-    fn store_new_values(&self, large: &mut [LargeRecord<'_>]) -> Result<(), StorageError> {
+    fn store_new_values(
+        &self,
+        large: &mut [LargeRecord<'_>],
+        durability: Durability,
+    ) -> Result<(), StorageError> {
+        let must_spill = large
+            .iter()
+            .any(|record| record.needs_spill(self.spill_bytes_min()));
+        if durability == Durability::Buffered && !must_spill {
+            return Ok(());
+        }
+
         let (mut new_values, mut bytes) = (BTreeMap::new(), 0);
         for record in &*large {
             for value in record.values.iter().filter(|value| value.pointer.is_none()) {
@@ -136,7 +182,7 @@ impl ValueLogEngine {
             1 => self.options.single_value_bytes_min,
             _ => self.options.write_bytes_min,
         };
-        if bytes < bytes_min {
+        if bytes < bytes_min && !must_spill {
             return Ok(());
         }
         let values: Vec<(u32, &[u8])> = new_values.keys().copied().collect();
@@ -180,9 +226,8 @@ impl ValueLogEngine {
         if large.is_empty() {
             return Ok(None);
         }
-        if durability == Durability::Synced {
-            self.store_new_values(&mut large)?;
-        }
+        self.store_new_values(&mut large, durability)?;
+
         let mut separated = Batch::with_capacity(batch.len() + 1);
         let (mut large, mut keys_by_file) = (large.into_iter().peekable(), BTreeMap::new());
         for (op_index, change) in batch.iter().enumerate() {

@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 
 use meridian_storage::{
     Batch, BugSwitch, Durability, Engine, InjectedValueBugs, Read, StorageError, ValueFileBackend,
-    ValueLogEngine, prefix_end,
+    ValueLogEngine, ValueLogOptions, prefix_end,
 };
 use proptest::prelude::*;
 use proptest::test_runner::{Config, TestCaseError, TestRunner};
@@ -324,4 +324,43 @@ fn values_stay_inline_until_the_value_log_is_enabled() {
     put(&engine, &[1], b"what is meant");
     assert_ne!(disk.records.get(&[1]).unwrap().unwrap(), "what is meant");
     assert_eq!(engine.get(&[1]).unwrap().unwrap(), "what is meant");
+}
+
+#[test]
+fn record_with_many_small_values_is_not_copied_by_every_write_and_survives_a_crash() {
+    let disk = ValueLogDisk::default();
+    let open = || {
+        let options = ValueLogOptions {
+            locate: |_, record, bytes_min, found| {
+                let values = (0..record.len())
+                    .step_by(3_000)
+                    .map(|start| start..start + 3_000);
+                values
+                    .filter(|value| value.len() >= bytes_min)
+                    .for_each(found);
+            },
+            value_bytes_min: 4 << 10,
+            write_bytes_min: 32 << 10,
+            single_value_bytes_min: 256 << 10,
+            file_bytes: 1 << 20,
+            injected_bugs: InjectedValueBugs::default(),
+        };
+        ValueLogEngine::open(disk.records.clone(), disk.files.clone(), options).unwrap()
+    };
+    let engine = open();
+    engine.enable_value_log();
+
+    let (mut record, mut stored) = (Vec::new(), Vec::new());
+    for value in 0..40 {
+        record.extend([value; 3_000]);
+        let mut batch = Batch::new();
+        batch.put(vec![1], record.clone());
+        engine.write(&batch, Durability::Buffered).unwrap();
+        stored.push(disk.records.get(&[1]).unwrap().unwrap().len());
+    }
+    assert_eq!(stored[2], 9_000, "a few values are not worth an fsync");
+    assert!(stored.iter().all(|bytes| *bytes < 16 << 10), "{stored:?}");
+
+    disk.crash(stored.len());
+    assert_eq!(open().get(&[1]).unwrap().unwrap(), record);
 }
