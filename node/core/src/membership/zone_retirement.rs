@@ -125,6 +125,13 @@ impl Membership {
                 return 0;
             }
             let nodes = catalog.nodes.iter().filter(|(_, node)| node.zone == zone);
+            // Routing avoids a link for a few seconds after it has recovered.
+            if nodes
+                .clone()
+                .any(|(id, _)| self.has_recent_contact(now, *id))
+            {
+                return 0;
+            }
             let durations = nodes.map(|(id, _)| self.reachability.unreachable_ms(*id, now));
             durations.min().unwrap_or(0)
         };

@@ -93,6 +93,31 @@ fn brief_contact_with_any_node_blocks_retirement_for_five_seconds() {
 }
 
 #[test]
+fn split_is_rejected_while_a_zone_is_unreachable_and_accepted_as_soon_as_it_returns() {
+    let mut world = healthy_cluster();
+    let [leader, _, zone] = nodes_leader_first(&mut world);
+    let split = || {
+        Request::from(KeyspaceAlter {
+            name: "default".to_owned(),
+            request: AlterAction::Split { shards: 2 },
+            local_zone: meridian_causal::ZoneId(1),
+        })
+    };
+
+    world.isolated[zone] = true;
+    world.run(20_000);
+    let message = world
+        .request_within(leader, split(), 3_000)
+        .unwrap_err()
+        .to_string();
+    assert!(message.contains("has been unreachable"), "{message}");
+
+    world.isolated[zone] = false;
+    world.run(1_000);
+    world.request_within(leader, split(), 3_000).unwrap();
+}
+
+#[test]
 fn failed_zone_can_be_retired_after_five_seconds() {
     let mut world = healthy_cluster();
     let [leader, _, zone] = nodes_leader_first(&mut world);
