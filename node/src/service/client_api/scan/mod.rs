@@ -6,6 +6,7 @@
 //! token.
 
 mod pages;
+mod shares;
 
 use bytes::Bytes;
 use meridian_causal::{Incarnation, SiblingDedup, VersionVector};
@@ -165,7 +166,12 @@ impl ScanPlan {
         self.to.as_ref().is_some_and(|to| *to <= self.from)
     }
 
-    fn shard_requests(&self, scope: &RequestScope<'_>) -> Result<Vec<CoreCall>, ApiError> {
+    fn shard_requests(
+        &self,
+        scope: &RequestScope<'_>,
+        shards: &[u16],
+        limit: usize,
+    ) -> Result<Vec<CoreCall>, ApiError> {
         let keyspace = scope.keyspace.id;
         let call = |shard| {
             let shard = ShardId(shard);
@@ -177,18 +183,18 @@ impl ScanPlan {
                 request: Read {
                     keyspace,
                     level,
-                    query: self.query(shard),
+                    query: self.query(shard, limit),
                     session: scope.session_for_read(&self.session, requested, level, shard)?,
                 }
                 .into(),
                 authorized: self.authorized,
             })
         };
-        (0..scope.keyspace.shards).map(call).collect()
+        shards.iter().copied().map(call).collect()
     }
 
-    fn query(&self, shard: ShardId) -> Query {
-        let (from, to, limit) = (self.from.clone(), self.to.clone(), self.limit);
+    fn query(&self, shard: ShardId, limit: usize) -> Query {
+        let (from, to) = (self.from.clone(), self.to.clone());
         match self.source {
             ScanSource::Stamped => Query::Range {
                 shard,
@@ -409,7 +415,7 @@ mod tests {
             plan(&catalog, &scan)
         };
         let good = stamped(|_| {}).unwrap();
-        assert!(matches!(good.query(ShardId(1)), Query::Range { .. }));
+        assert!(matches!(good.query(ShardId(1), 1), Query::Range { .. }));
         for bad in [
             stamped(|scan| scan.keys_only = true),
             stamped(|scan| scan.conflicts_only = true),
@@ -447,7 +453,7 @@ mod tests {
             .with_permissions(Permissions::all());
         let requests = plan(&catalog, &view_scan)
             .unwrap()
-            .shard_requests(&scope)
+            .shard_requests(&scope, &[0, 1, 2, 3], 1)
             .unwrap();
         for (call, node) in requests.iter().zip(nodes) {
             let Some(read) = call.request.body.as_read() else {

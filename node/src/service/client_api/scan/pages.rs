@@ -1,11 +1,11 @@
 //! Reads one page of a scan from every shard, and encodes the merged result.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use az::SaturatingAs;
 use bytes::Bytes;
-use meridian_causal::SiblingSet;
+use meridian_causal::{SiblingSet, VersionVector};
 use meridian_core::api::mirror::MirrorReadInfo;
 use meridian_core::api::request::{ReadLevel, ReadResult, Response, ScanFilter};
 use meridian_core::catalog::conflict_policy::ConflictPolicy;
@@ -13,10 +13,11 @@ use meridian_core::error::EffectStatus;
 use meridian_core::ids::ShardId;
 use meridian_core::limits::KEY_SIZE_BYTES_MAX;
 use meridian_core::reads::merge_pages;
+use meridian_core::reads::merge_scan_pages::ShardPage;
 use meridian_proto::kv::v1 as kv;
 use prost::Message as _;
 
-use super::{MergedPage, PageOptions, ScanPlan, ScanSource};
+use super::{MergedPage, PageOptions, ScanPlan, ScanSource, shares};
 use crate::access::Permissions;
 use crate::convert::maps::require_whole;
 use crate::convert::request_scope::RequestScope;
@@ -27,6 +28,50 @@ use crate::limits::SESSION_SIZE_BYTES_MAX;
 use crate::service::KvService;
 use crate::service::client_api::dispatch::ResponseMode;
 use crate::service::size_limit::{ENVELOPE_BYTES, PageBudget};
+
+/// The responses of the shards. A shard's second response replaces its first.
+#[derive(Default)]
+struct ShardResults {
+    pages: BTreeMap<ShardId, ShardPage>,
+    range_stamps: Vec<kv::RangeStamp>,
+    seen: BTreeMap<ShardId, VersionVector>,
+    age_ms: Option<u64>,
+}
+
+impl ShardResults {
+    fn add(
+        &mut self,
+        scope: &RequestScope<'_>,
+        plan: &ScanPlan,
+        shard: ShardId,
+        response: Response,
+    ) -> Result<(), ApiError> {
+        let (Response::Read(read), metadata) = sessions::split_metadata(response) else {
+            return Err(ApiError::unexpected_response());
+        };
+        if let Some(metadata) = metadata {
+            self.age_ms = self
+                .age_ms
+                .and_then(|oldest| Some(metadata.age_ms?.max(oldest)));
+            self.seen.insert(shard, metadata.seen);
+        }
+
+        let read = read.without_mirror_stamp();
+        if let ReadResult::Range { end, stamp, .. } = &read {
+            self.range_stamps.push(plan.range_stamp(
+                shard,
+                scope.log_incarnation(shard),
+                end.clone(),
+                *stamp,
+            ));
+        }
+        let (ReadResult::Page { keys, more } | ReadResult::Range { keys, more, .. }) = read else {
+            return Err(ApiError::unexpected_response());
+        };
+        self.pages.insert(shard, (keys, more));
+        Ok(())
+    }
+}
 
 impl KvService {
     /// Makes all pages of a scan read the same snapshot of a mirror, if this zone mirrors the
@@ -118,13 +163,6 @@ impl KvService {
         options: PageOptions,
         timeout: Duration,
     ) -> Result<MergedPage, ApiError> {
-        let mut pages = Vec::new();
-        let mut range_stamps = Vec::new();
-        let requests = plan.shard_requests(scope)?.into_iter();
-        let requests = requests
-            .map(|call| call.with_forwarding(options.forward))
-            .collect();
-
         let (started, buffers) = (Instant::now(), &self.calls.shared.client_buffers);
         let Ok(_space) =
             tokio::time::timeout(timeout, buffers.reserve(SCAN_RESERVATION_BYTES)).await
@@ -134,46 +172,56 @@ impl KvService {
                 what,
             }));
         };
-        let timeout = timeout.saturating_sub(started.elapsed());
 
-        let results = self.calls.call_all(requests, timeout).await;
-        let (mut seen, mut age_ms) = (Vec::new(), Some(0));
-        for (position, result) in results.into_iter().enumerate() {
-            let result = result
-                .map_err(|error| self.operation_error(error, scope.catalog, scope.keyspace.id))?;
-            let (result, metadata) = sessions::split_metadata(result);
-            let shard = ShardId(position.saturating_as::<u16>());
-            if let Some(metadata) = metadata {
-                age_ms = age_ms.and_then(|oldest| Some(metadata.age_ms?.max(oldest)));
-                seen.push((shard, metadata.seen));
+        // A stamp covers what was read, and the same directories appear in every shard.
+        let needs_full_pages =
+            matches!(plan.source, ScanSource::Stamped) || options.dir_len.is_some();
+        let mut limit = if needs_full_pages {
+            plan.limit
+        } else {
+            shares::keys_per_shard(plan.limit, scope.keyspace.shards)
+        };
+        let mut shards: Vec<u16> = (0..scope.keyspace.shards).collect();
+        let mut found = ShardResults {
+            age_ms: Some(0),
+            ..ShardResults::default()
+        };
+
+        while !shards.is_empty() {
+            let calls = plan.shard_requests(scope, &shards, limit)?.into_iter();
+            let calls = calls
+                .map(|call| call.with_forwarding(options.forward))
+                .collect();
+            let results = self
+                .calls
+                .call_all(calls, timeout.saturating_sub(started.elapsed()))
+                .await;
+            for (shard, result) in shards.drain(..).zip(results) {
+                let response = result.map_err(|error| {
+                    self.operation_error(error, scope.catalog, scope.keyspace.id)
+                })?;
+                found.add(scope, plan, ShardId(shard), response)?;
             }
-            let Response::Read(read) = result else {
-                return Err(ApiError::unexpected_response());
-            };
-            let result = read.without_mirror_stamp();
-            if let ReadResult::Page { keys, more } = result {
-                pages.push((keys, more));
-            } else if let ReadResult::Range {
-                keys,
-                end,
-                stamp,
-                more,
-            } = result
-            {
-                range_stamps.push(plan.range_stamp(
-                    shard,
-                    scope.log_incarnation(shard),
-                    end,
-                    stamp,
-                ));
-                pages.push((keys, more));
-            } else {
-                return Err(ApiError::unexpected_response());
+
+            if limit < plan.limit {
+                shards = shares::exhausted_shards(
+                    &found.pages.values().collect::<Vec<_>>(),
+                    limit,
+                    plan.limit,
+                );
+                limit = plan.limit;
             }
         }
+
+        let ShardResults {
+            pages,
+            range_stamps,
+            seen,
+            age_ms,
+        } = found;
         let stamps: usize = range_stamps.iter().map(prost::Message::encoded_len).sum();
         let budget = PageBudget::new(options.size_limit, PAGE_OVERHEAD_BYTES + stamps);
-        let (keys, next) = merge_pages(pages, plan.limit);
+        let (keys, next) = merge_pages(pages.into_values().collect(), plan.limit);
         if !plan.lists_large_maps {
             keys.iter()
                 .try_for_each(|(key, set)| require_whole(key, set.map(), EffectStatus::None))?;
@@ -183,7 +231,7 @@ impl KvService {
             entries,
             next,
             range_stamps,
-            seen,
+            seen: seen.into_iter().collect(),
             age_ms,
         })
     }
