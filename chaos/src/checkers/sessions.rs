@@ -199,6 +199,7 @@ fn revealed_dots(operation: &Operation) -> Vec<Dot> {
         OperationOutcome::Read(
             ReadResult::Page { .. }
             | ReadResult::Digest(_)
+            | ReadResult::DigestPage(..)
             | ReadResult::Count(_)
             | ReadResult::Invalidation(_)
             | ReadResult::Changes(_)

@@ -311,6 +311,7 @@ fn format_output(operation: &Operation) -> Option<String> {
         }
         OperationOutcome::Read(
             ReadResult::Digest(_)
+            | ReadResult::DigestPage(..)
             | ReadResult::Count(_)
             | ReadResult::Invalidation(_)
             | ReadResult::Changes(_)

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use meridian_core::api::core_routing;
 use meridian_core::api::inputs_outputs::OperatorNotice;
+use meridian_core::api::inputs_outputs::ReleasedRead;
 use meridian_core::api::peer_message::PeerMessage;
 use meridian_core::api::request::{DriverRequest, Response};
 use meridian_core::catalog::Catalog;
@@ -420,7 +421,24 @@ impl Machines {
             let cores = self.nodes.get(node).map_or(0, SimNode::core_count);
             (1..cores).try_for_each(|other| self.push(node, other, input.clone()))?;
         }
-        Ok(())
+        out.peer_reads
+            .into_iter()
+            .try_for_each(|read| self.serve_peer_read(node, core, read))
+    }
+
+    fn serve_peer_read(&mut self, node: usize, core: usize, read: ReleasedRead) -> CheckerResult {
+        let sharding = self
+            .catalog(node)
+            .and_then(|catalog| catalog.sharding_of(read.keyspace));
+        let Some((machine, sharding)) = self.nodes.get(node).zip(sharding) else {
+            return Ok(());
+        };
+
+        let (result, read) = (
+            Box::new(machine.serve_read(core, &read, sharding)),
+            Box::new(read),
+        );
+        self.push(node, core, Input::ReadFinished { read, result })
     }
 
     fn send(&mut self, from: usize, to: usize, message: PeerMessage) {

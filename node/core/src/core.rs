@@ -222,12 +222,7 @@ impl Core {
                     );
                 }
             }
-            Input::ReadFailed { read, error } if self.poisoned => {
-                self.tracker.out.replies.push((read.id, Err(error)));
-            }
-            Input::ReadFailed { read, error } => {
-                self.handle_failed_read(RequestOrigin::Driver(read.id), *read, error);
-            }
+            Input::ReadFinished { read, result } => self.finish_read(*read, *result),
             Input::Catalog(catalog) => self.adopt_catalog(catalog),
             Input::StoreValidity(validity) => self.update_store_validity(validity),
             Input::StoreRolledBack => {

@@ -130,6 +130,17 @@ pub const SCAN_KEYS_MAX: usize = 1000;
 /// Maximum size of one page of a scan. A single value always fits.
 pub const SCAN_BYTES_MAX: usize = 4 << 20;
 
+/// Bytes of stored records after which a page of a scan, a digest or a backup ends, however few of them it
+/// returns. Reading them takes about 0.2 s if they are small.
+pub const PAGE_READ_BYTES_MAX: usize = 16 << 20;
+
+/// Like [`PAGE_READ_BYTES_MAX`], for the pages of mirrors, which a core thread builds.
+pub const MIRROR_PAGE_READ_BYTES_MAX: usize = 8 << 20;
+
+/// Maximum number of comparisons for which the validation of a transaction's reads runs on the core's own
+/// thread.
+pub const INLINE_COMPARISONS_MAX: usize = 64;
+
 /// Maximum number of index entries that one key count request visits. This takes a few
 /// milliseconds, and a core may have to do it between two iterations of its event loop.
 pub const KEY_COUNT_ENTRIES_MAX: usize = 4096;

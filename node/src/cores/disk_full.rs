@@ -74,6 +74,8 @@ impl CoreThread {
                     }
                 }
                 Ok(InboxItem::ReadFailed(failed)) => self.fail_request(failed.ticket, failed.error),
+                // Its snapshot would keep deleted data on the disk.
+                Ok(InboxItem::PeerRead(..)) => self.peer_reads -= 1,
                 Ok(InboxItem::Peer { bytes, .. }) => {
                     self.depth.peer_bytes.fetch_sub(bytes, Ordering::Relaxed);
                 }

@@ -78,6 +78,8 @@ pub(super) struct CoreThread {
     pub(super) out: Outputs,
     /// Boxed, because every removal from the tree shifts its neighbours.
     pub(super) pending: BTreeMap<u64, Box<ResponseTicket>>,
+    /// The number of range reads for other nodes whose results have not returned.
+    pub(super) peer_reads: usize,
     /// Work that arrived during a disk-full stall and must be processed afterwards.
     pub(super) deferred: Vec<InboxItem>,
     /// Rate-limits log lines about damaged data, which every read of a damaged key would otherwise
@@ -195,6 +197,7 @@ fn open(
         runtime: tokio::runtime::Handle::current(),
         out: Outputs::default(),
         pending: BTreeMap::new(),
+        peer_reads: 0,
         deferred: Vec::new(),
         damage_log: LogLimiter::default(),
         heartbeats: Arc::default(),
@@ -349,6 +352,12 @@ impl CoreThread {
                 self.step_failed_read(*failed);
                 Some(TurnInputSize::ONE)
             }
+            InboxItem::PeerRead(read, result) => {
+                self.peer_reads -= 1;
+                self.core
+                    .step(now, Input::ReadFinished { read, result }, &mut self.out);
+                Some(TurnInputSize::ONE)
+            }
             InboxItem::Catalog(catalog) => {
                 self.catalog = Arc::clone(&catalog);
                 self.core.step(now, Input::Catalog(catalog), &mut self.out);
@@ -392,10 +401,10 @@ impl CoreThread {
         }: FailedRead,
     ) {
         self.pending.insert(read.id.0, Box::new(ticket));
-        let read = Box::new(read);
+        let (read, result) = (Box::new(read), Box::new(Err(error)));
         let now = self.shared.clock.now();
         self.core
-            .step(now, Input::ReadFailed { read, error }, &mut self.out);
+            .step(now, Input::ReadFinished { read, result }, &mut self.out);
     }
 
     fn step_requests(&mut self, now: Now, submissions: Vec<CoreSubmission>) -> TurnInputSize {
@@ -517,6 +526,7 @@ impl CoreThread {
     fn stop_node(&mut self, reason: String) {
         self.out.messages.clear();
         self.out.reads.clear();
+        self.out.peer_reads.clear();
         // The last error is the cause of the stop, so reset the rate limiter to ensure that it is
         // logged.
         self.damage_log = LogLimiter::default();

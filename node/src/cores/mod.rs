@@ -87,6 +87,11 @@ enum InboxItem {
     },
     /// A read that failed in the store while it ran on Tokio's blocking thread pool.
     ReadFailed(Box<FailedRead>),
+    /// Another node's range read, and its result.
+    PeerRead(
+        Box<ReleasedRead>,
+        Box<Result<meridian_core::api::request::ReadResult, Error>>,
+    ),
     Catalog(Arc<Catalog>),
     StoreValidity(StoreValidity),
     PeerRoutes(Arc<PeerRoutes>),
@@ -362,6 +367,7 @@ fn unsent_requests(error: Option<SendError<InboxItem>>) -> Option<Vec<CoreSubmis
         InboxItem::Requests(submissions) => Some(submissions),
         InboxItem::Peer { .. }
         | InboxItem::ReadFailed(_)
+        | InboxItem::PeerRead(..)
         | InboxItem::Catalog(_)
         | InboxItem::StoreValidity(_)
         | InboxItem::PeerRoutes(_)

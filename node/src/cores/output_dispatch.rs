@@ -9,19 +9,16 @@ use meridian_core::Outputs;
 use meridian_core::api::core_routing;
 use meridian_core::api::inputs_outputs::{OperatorNotice, ReleasedRead};
 use meridian_core::api::peer_message::PeerMessage;
-use meridian_core::api::request::{Query, ReadLevel, ReadResult, Response};
+use meridian_core::api::request::{ReadLevel, ReadResult, Response};
 use meridian_core::catalog::Sharding;
 use meridian_core::error::Error;
 use meridian_core::ids::NodeId;
 
-use super::FailedRead;
 use super::event_loop::CoreThread;
 use super::response_queue::{CompletedRequest, ResponseQueue, ResponseTicket};
+use super::{FailedRead, InboxItem};
+use crate::limits::PEER_READS_MAX;
 use crate::usage::Phase;
-
-/// Maximum number of comparisons for which the validation of a transaction's reads runs on the
-/// core's own thread. A larger one runs on the blocking thread pool.
-const INLINE_COMPARISONS_MAX: usize = 64;
 
 impl CoreThread {
     /// Passes outgoing messages to the links to other nodes, or to other cores of this node. They
@@ -77,6 +74,7 @@ impl CoreThread {
         let Outputs {
             replies,
             reads,
+            peer_reads,
             catalog,
             users,
             store_validity: validity,
@@ -129,6 +127,9 @@ impl CoreThread {
         for released in reads {
             self.serve_read(&mut to_wake, released, now);
         }
+        for read in peer_reads {
+            self.start_peer_read(read);
+        }
         for replies in to_wake {
             replies.wake();
         }
@@ -158,7 +159,7 @@ impl CoreThread {
             );
             return;
         };
-        if is_small_query(&released.query) {
+        if released.query.is_small() {
             match self.core.serve_released_read(&released, sharding) {
                 Ok(read_result) => {
                     ticket.timer.enter(Phase::Queueing, Instant::now());
@@ -224,6 +225,37 @@ impl CoreThread {
         };
         // The task responds through the ticket, so its handle is not awaited.
         drop(self.runtime.spawn_blocking(serve));
+    }
+
+    /// Runs another node's range read on the blocking thread pool, and queues its result for the core.
+    fn start_peer_read(&mut self, read: ReleasedRead) {
+        let cores = self.cores.upgrade();
+        let Some(inbox) = cores.and_then(|cores| {
+            cores
+                .inboxes
+                .get(usize::try_from(self.index).ok()?)
+                .cloned()
+        }) else {
+            return;
+        };
+        // A core thread that has exited responds to nobody.
+        let finish = move |read, result| {
+            drop(inbox.send(InboxItem::PeerRead(Box::new(read), Box::new(result))));
+        };
+
+        self.peer_reads += 1;
+        let engine = Arc::clone(&self.engine);
+        match self.catalog.sharding_of(read.keyspace) {
+            None => finish(read, Err(Error::KeyspaceNotFound)),
+            Some(_) if self.peer_reads > PEER_READS_MAX => {
+                let what = "the queue of range reads for other nodes".to_owned();
+                finish(read, Err(Error::Overloaded { what }));
+            }
+            Some(sharding) => drop(self.runtime.spawn_blocking(move || {
+                let result = read.serve_concurrently(&*engine, sharding);
+                finish(read, result);
+            })),
+        }
     }
 
     pub(super) fn complete(
@@ -318,28 +350,5 @@ impl CoreThread {
                 .shared
                 .record_store_failure("a read from the store failed".to_owned()),
         }
-    }
-}
-
-/// Returns whether `query` reads so few keys that running it on another thread is not worthwhile.
-fn is_small_query(query: &Query) -> bool {
-    match query {
-        Query::Get { .. }
-        | Query::StampedGet { .. }
-        | Query::Metadata { .. }
-        | Query::Changes(_)
-        | Query::Leases { .. } => true,
-        Query::Fields { selection, .. } => selection.is_point_read(),
-        Query::Validate { compare, .. } => {
-            compare.len() <= INLINE_COMPARISONS_MAX
-                && compare.iter().all(|comparison| comparison.key().is_some())
-        }
-        Query::Scan { .. }
-        | Query::Digest { .. }
-        | Query::Count { .. }
-        | Query::Range { .. }
-        | Query::BackupDelta(_)
-        | Query::Invalidation(_)
-        | Query::RecoveredWrites { .. } => false,
     }
 }

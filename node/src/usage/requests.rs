@@ -138,6 +138,7 @@ fn measure_read(
         ReadResult::Annotated(annotated) => measure_read(&annotated.result, shows_conflict),
         ReadResult::Mirrored(result, _) => measure_read(result, shows_conflict),
         ReadResult::Digest(_)
+        | ReadResult::DigestPage(..)
         | ReadResult::Leases(_)
         | ReadResult::RecoveredWrites { .. }
         | ReadResult::BackupDelta(_)

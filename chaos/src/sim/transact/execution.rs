@@ -406,6 +406,7 @@ impl TxnExecution {
                 self.record_reads(keys);
             }
             ReadResult::Digest(_)
+            | ReadResult::DigestPage(..)
             | ReadResult::Count(_)
             | ReadResult::Invalidation(_)
             | ReadResult::Changes(_)

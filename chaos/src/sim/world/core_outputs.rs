@@ -68,6 +68,7 @@ impl World {
             self.crash_at_stage(node);
             return Ok(());
         }
+        out.reads.append(&mut out.peer_reads);
         let acked = acknowledgements(self.node_id_of(node), &out);
         self.check_stale_disk(node, &out)?;
         if self.scenario.is_witness(node) && !out.reads.is_empty() {

@@ -362,10 +362,12 @@ impl World {
             &read,
             known.unwrap_or_else(|| Sharding::by_key(self.shards_of(read.keyspace))),
         ) {
-            Ok(result) => self.send_response(read.id.0, Ok(Response::Read(result))),
-            Err(error) => {
-                let read = Box::new(read);
-                return self.push_input(node, core, Input::ReadFailed { read, error });
+            Ok(result) if read.peer.is_none() => {
+                self.send_response(read.id.0, Ok(Response::Read(result)));
+            }
+            result => {
+                let (read, result) = (Box::new(read), Box::new(result));
+                return self.push_input(node, core, Input::ReadFinished { read, result });
             }
         }
         Ok(())

@@ -45,13 +45,13 @@ pub enum Input {
         /// The request.
         request: DriverRequest,
     },
-    /// The server or simulator failed to serve a read that the core had cleared for it. The core
-    /// responds to the read, with another replica's result if possible.
-    ReadFailed {
+    /// The driver has executed a released read that failed, or that another node had forwarded. The core
+    /// responds to it, after a failure with another replica's result if possible.
+    ReadFinished {
         /// The read.
         read: Box<ReleasedRead>,
-        /// The reason why the read failed.
-        error: Error,
+        /// Its result.
+        result: Box<Result<ReadResult, Error>>,
     },
     /// New cluster metadata, which core 0 maintains and passes to the other cores of the node.
     Catalog(Arc<Catalog>),
@@ -92,6 +92,9 @@ pub struct Outputs {
     /// Reads that the server or simulator may now serve with [`serve`](crate::reads::serve), from
     /// the storage engine's current state or a later one.
     pub reads: Vec<ReleasedRead>,
+    /// Range reads that other nodes have forwarded. The driver executes them on another thread, and passes
+    /// their results to [`Input::ReadFinished`].
+    pub peer_reads: Vec<ReleasedRead>,
     /// The new catalog, if it changed. For the other cores and the server.
     pub catalog: Option<Arc<Catalog>>,
     /// The new users and roles, if they changed. For the server.
@@ -157,8 +160,10 @@ impl Outputs {
 /// may serve it from storage, now or later.
 #[derive(Clone, Debug)]
 pub struct ReleasedRead {
-    /// The id that the server or simulator has assigned to the request.
+    /// The id that the driver or the forwarding node has assigned to the request.
     pub id: RequestId,
+    /// The forwarding node, for a read in [`Outputs::peer_reads`].
+    pub peer: Option<NodeId>,
     /// The keyspace.
     pub keyspace: KeyspaceId,
     /// The query to run.

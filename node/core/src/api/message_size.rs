@@ -126,6 +126,7 @@ fn query_size(query: &Query) -> usize {
         Query::Get { .. }
         | Query::Scan { .. }
         | Query::Digest { .. }
+        | Query::DigestPage { .. }
         | Query::Count { .. }
         | Query::StampedGet { .. }
         | Query::Metadata { .. }
@@ -250,6 +251,7 @@ fn read_result_size(result: &ReadResult) -> usize {
         }
         ReadResult::Changes(WatchResult::Compacted(_) | WatchResult::NoReplica)
         | ReadResult::Digest(_)
+        | ReadResult::DigestPage(..)
         | ReadResult::Count(_)
         | ReadResult::Validated(_) => OVERHEAD,
         ReadResult::RecoveredWrites { rows, .. } => rows

@@ -198,6 +198,9 @@ impl FeatureLevel {
     /// Keyspaces can have size quotas, and users request rate limits.
     pub const QUOTAS: Self = Self::CATALOG_SECTIONS;
 
+    /// A digest is read in pages, and a page of a scan can end with a deleted key. Same level as `CATALOG_SECTIONS`.
+    pub const BOUNDED_PAGES: Self = Self::CATALOG_SECTIONS;
+
     /// The newest level that this release supports.
     pub const NEWEST: Self = Self::CATALOG_SECTIONS;
 

@@ -22,7 +22,9 @@ use crate::consensus::Proposer;
 use crate::core::Core;
 use crate::error::Error;
 use crate::ids::{KeyspaceId, ShardId};
-use crate::limits::{MIRROR_PAGE_BYTES, MIRROR_PAGE_LOOKUPS, MIRROR_PAGE_VISITS};
+use crate::limits::{
+    MIRROR_PAGE_BYTES, MIRROR_PAGE_LOOKUPS, MIRROR_PAGE_READ_BYTES_MAX, MIRROR_PAGE_VISITS,
+};
 use crate::node_context::NodeContext;
 use crate::replica::mirror_progress::{MirrorProgress, PageProgress};
 use crate::shard::load_meta;
@@ -179,15 +181,19 @@ pub(super) fn changed_records(
     since: u64,
     from: &[u8],
 ) -> Result<ChangedPage, Error> {
-    let (mut page, mut visits) = (ChangedPage::default(), 0);
+    let (mut page, mut visits, mut read_bytes) = (ChangedPage::default(), 0, 0);
     let mut visit = |stored: &[u8], record: &[u8], is_partial: bool| {
         let key = VersionKey::user_key(stored)?;
-        if page.bytes >= MIRROR_PAGE_BYTES || visits >= MIRROR_PAGE_VISITS {
+        if page.bytes >= MIRROR_PAGE_BYTES
+            || visits >= MIRROR_PAGE_VISITS
+            || read_bytes >= MIRROR_PAGE_READ_BYTES_MAX
+        {
             page.next = Some(Bytes::copy_from_slice(key));
             return Ok(ControlFlow::Break(()));
         }
 
         visits += 1;
+        read_bytes += if is_partial { 0 } else { record.len() };
         page.scanned_bytes += stored.len() + record.len();
         if since == 0 || VersionKey::header(stored, record)?.index > since {
             let record = if is_partial {

@@ -160,7 +160,10 @@ pub(crate) fn serve(
 /// leases, or need indexes that a mirror does not keep.
 pub(crate) const fn is_supported_by_mirror(query: &Query) -> bool {
     match query {
-        Query::Get { .. } | Query::Digest { .. } | Query::BackupDelta(_) => true,
+        Query::Get { .. }
+        | Query::Digest { .. }
+        | Query::DigestPage { .. }
+        | Query::BackupDelta(_) => true,
         Query::Fields { is_stamped, .. } => !*is_stamped,
         Query::Scan { filter, .. } => !matches!(filter, ScanFilter::Conflicts),
         Query::StampedGet { .. }
@@ -311,10 +314,17 @@ impl Mirrors {
             age_ms: age_ms.unwrap_or(wall_age_ms),
         };
         let pinned = PinnedSnapshot::new(node.engine.view()?);
+        let is_small = read.query.is_small();
         let released = |id| ReleasedRead::for_mirror(id, read.keyspace, read.query, pinned, stamp);
         match origin {
             RequestOrigin::Driver(id) => tracker.out.reads.push(released(id)),
             RequestOrigin::Core => {}
+            RequestOrigin::Peer(peer, id) if !is_small => {
+                tracker.out.peer_reads.push(ReleasedRead {
+                    peer: Some(peer),
+                    ..released(id)
+                });
+            }
             RequestOrigin::Peer(_, id) | RequestOrigin::Internal(id) => {
                 let sharding = node.sharding(read.keyspace);
                 match released(id).serve(&*node.engine, sharding) {

@@ -25,6 +25,7 @@ impl ReleasedRead {
     ) -> Self {
         Self {
             id,
+            peer: None,
             keyspace,
             query,
             pinned: Some(pinned),

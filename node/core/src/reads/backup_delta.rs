@@ -24,7 +24,7 @@ use crate::api::field_selection::FieldSelection;
 use crate::api::request::ReadResult;
 use crate::catalog::feature_level::FeatureLevel;
 use crate::error::Error;
-use crate::limits::{BACKUP_PAGE_BYTES, BACKUP_PAGE_VISITS};
+use crate::limits::{BACKUP_PAGE_BYTES, BACKUP_PAGE_VISITS, PAGE_READ_BYTES_MAX};
 use crate::shard::leases;
 use crate::shard::records::key_reader::LogicalKeyReader;
 use crate::store::keys::successor;
@@ -221,14 +221,15 @@ fn visit_entries(
         return Ok(());
     }
     let leased = leases::all_attached_keys(reader.read, reader.prefix)?;
-    let (mut visits, mut is_full) = (0, false);
+    let (mut visits, mut read_bytes, mut is_full) = (0, 0, false);
     reader.scan((from, None), &mut |stored, record| {
         let key = VersionKey::user_key(stored)?;
-        if is_full || visits >= BACKUP_PAGE_VISITS {
+        if is_full || visits >= BACKUP_PAGE_VISITS || read_bytes >= PAGE_READ_BYTES_MAX {
             page.next = Some(Bytes::copy_from_slice(key));
             return Ok(ControlFlow::Break(()));
         }
         visits += 1;
+        read_bytes += record.len();
         if since > 0 && VersionKey::header(stored, record)?.index <= since {
             return Ok(ControlFlow::Continue(()));
         }

@@ -15,28 +15,26 @@ pub mod metadata;
 pub mod watch;
 mod watch_event;
 
+mod digest;
 mod invalidation;
 mod scan;
 
 pub use merge_scan_pages::merge_pages;
 pub use scan::dir_of;
 
-use std::ops::ControlFlow;
-
-use meridian_causal::{Clear, MemberOp, Subkey, SubkeyKind};
+use meridian_causal::MemberOp;
 use meridian_storage::Read;
 
 use crate::api::field_selection::FieldSelection;
-use crate::api::request::{Query, ReadResult, ShardDigest};
+use crate::api::request::{Query, ReadResult};
 use crate::catalog::Sharding;
 use crate::error::Error;
 use crate::ids::{KeyspaceId, ShardId};
 use crate::shard::leases;
 use crate::shard::records::key_reader::LogicalKeyReader;
-use crate::shard::records::versions;
 use crate::shard::replication::recovered_writes;
 use crate::shard::transactions::{conditions, range_reads};
-use crate::store::keys::{ShardMetaKey, ShardPrefix, SubkeySummary, VersionKey};
+use crate::store::keys::{ShardMetaKey, ShardPrefix};
 
 /// Executes `query` on a keyspace. A version counts as expired only once its
 /// expiry is logged.
@@ -84,7 +82,8 @@ pub(crate) fn serve_at(
             };
             scan.read_page(reader(*shard))
         }
-        Query::Digest { shard } => shard_digest(read, place(*shard)).map(ReadResult::Digest),
+        Query::Digest { shard } => digest::serve_whole(read, place(*shard)),
+        Query::DigestPage { shard, from } => digest::serve_page(read, place(*shard), from),
         Query::StampedGet { key } => read_key(reader(sharding.shard_of(key)), key, None, true),
         Query::Fields {
             key,
@@ -149,39 +148,6 @@ fn read_key(
     } else {
         ReadResult::Key(set)
     })
-}
-
-fn shard_digest(read: &dyn Read, place: ShardPrefix) -> Result<ShardDigest, Error> {
-    let mut total = ShardDigest::default();
-    // The key of the last subkey, and its clears. Zones remove cleared versions at different times.
-    let mut parent: (Vec<u8>, Vec<Clear>) = Default::default();
-    versions::scan(read, place, (&[], None), &mut |stored, record| {
-        let (_, mut set) = VersionKey::decode_borrowed(stored, record)?;
-        let name = VersionKey::user_key(stored)?;
-        if let Some(subkey) = Subkey::parse(name) {
-            if parent.0 != subkey.key {
-                parent = (subkey.key.to_vec(), Vec::new());
-            }
-            // A key's clears precede its fields.
-            for clear in set.clears() {
-                clear.add_to(&mut parent.1);
-            }
-            if matches!(subkey.kind, SubkeyKind::Field(_)) {
-                set = set.without_cleared(&parent.1).unwrap_or(set);
-            }
-        }
-        let (is_key, is_map) = (
-            Subkey::parse(name).is_none(),
-            SubkeySummary::has_visible_fields(VersionKey::subkey_summary(stored, record)?),
-        );
-        total = total.add(ShardDigest {
-            sum: set.digest(name).map_or(0, u128::from_be_bytes),
-            keys: u64::from(is_key && (is_map || set.has_live())),
-            conflicts: u64::from(is_key && (set.is_conflict() || (is_map && set.has_live()))),
-        });
-        Ok(ControlFlow::Continue(()))
-    })?;
-    Ok(total)
 }
 
 #[cfg(test)]

@@ -9,10 +9,11 @@ use meridian_storage::prefix_end;
 use crate::api::field_selection::FieldSelection;
 use crate::api::redis_script_keys;
 use crate::api::request::{ReadResult, ScanFilter};
+use crate::catalog::feature_level::FeatureLevel;
 use crate::error::Error;
-use crate::limits::{SCAN_BYTES_MAX, SCAN_KEYS_MAX};
+use crate::limits::{PAGE_READ_BYTES_MAX, SCAN_BYTES_MAX, SCAN_KEYS_MAX};
 use crate::shard::records::key_reader::{LogicalKeyReader, map_bytes};
-use crate::store::keys::{ConflictKey, VersionKey, successor};
+use crate::store::keys::{ConflictKey, ShardMetaKey, VersionKey, successor};
 
 /// Returns the directory that contains `key`, relative to a parent directory of `within` bytes.
 /// That is the key up to and including its next `/` or `:`, or `None` if it has no further
@@ -37,6 +38,8 @@ pub(super) struct ShardScan<'q> {
 struct ScanPageBuilder {
     keys: Vec<(Bytes, SiblingSet)>,
     bytes: usize,
+    /// The size of the records that were visited, including those that are not returned.
+    read_bytes: usize,
     more: bool,
 }
 
@@ -50,12 +53,40 @@ impl ScanPageBuilder {
                 .iter()
                 .map(|s| s.content.size_bytes())
                 .sum::<usize>();
-        if self.keys.len() >= limit || (self.bytes > SCAN_BYTES_MAX && !self.keys.is_empty()) {
+        if self.keys.len() >= limit
+            || ((self.bytes > SCAN_BYTES_MAX || self.read_bytes > PAGE_READ_BYTES_MAX)
+                && !self.keys.is_empty())
+        {
             self.more = true;
             return ControlFlow::Break(());
         }
         self.keys.push((Bytes::copy_from_slice(key), set));
         ControlFlow::Continue(())
+    }
+
+    /// Passes over a key that is not listed. If the page has read too much, a deleted key ends it, and shows
+    /// where the next page starts.
+    fn skip_key(
+        &mut self,
+        reader: LogicalKeyReader<'_>,
+        key: &[u8],
+        set: SiblingSet,
+    ) -> Result<ControlFlow<()>, Error> {
+        // An empty set would be taken for a directory.
+        if self.read_bytes <= PAGE_READ_BYTES_MAX || set.has_live() || set.is_empty() {
+            return Ok(ControlFlow::Continue(()));
+        }
+
+        if self.keys.is_empty() {
+            let meta = ShardMetaKey::load_latest(reader.read, reader.prefix)?;
+            if meta.is_none_or(|meta| meta.feature_level < FeatureLevel::BOUNDED_PAGES) {
+                self.read_bytes = 0;
+                return Ok(ControlFlow::Continue(()));
+            }
+            self.keys.push((Bytes::copy_from_slice(key), set));
+        }
+        self.more = true;
+        Ok(ControlFlow::Break(()))
     }
 
     fn into_result(self) -> ReadResult {
@@ -102,8 +133,9 @@ impl ShardScan<'_> {
         let mut page = ScanPageBuilder::default();
         reader.scan((self.from, self.to), &mut |stored, record| {
             let set = reader.load_scanned(stored, record, self.selection())?;
+            page.read_bytes += stored.len() + record.len();
             if !set.has_live() || self.is_hidden(VersionKey::user_key(stored)?) {
-                return Ok(ControlFlow::Continue(()));
+                return page.skip_key(reader, VersionKey::user_key(stored)?, set);
             }
             // A map's subkeys are read even in a keys-only scan, so they count toward the byte
             // limit.

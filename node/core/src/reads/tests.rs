@@ -8,14 +8,16 @@ use meridian_storage::{Durability, Engine, MemoryEngine};
 
 use super::*;
 use crate::api::key_count::{CountKind, KeyCount};
-use crate::api::request::ScanFilter;
+use crate::api::request::{ScanFilter, ShardDigest};
 use crate::api::write::{ProposalWaiter, WriteIntent};
 use crate::catalog::conflict_policy::ConflictPolicy;
+use crate::catalog::feature_level::FeatureLevel;
 use crate::config::InjectedBugs;
 use crate::ids::GroupId;
-use crate::limits::{KEY_COUNT_ENTRIES_MAX, SCAN_BYTES_MAX, SCAN_KEYS_MAX};
+use crate::limits::{KEY_COUNT_ENTRIES_MAX, PAGE_READ_BYTES_MAX, SCAN_BYTES_MAX, SCAN_KEYS_MAX};
 use crate::log::command::{Command, Op, WriteOp};
 use crate::shard::Shard;
+use crate::store::keys::VersionKey;
 use crate::store::write_workspace::WriteWorkspace;
 
 const KEYSPACE: KeyspaceId = KeyspaceId(1);
@@ -31,6 +33,14 @@ fn engine(writes: &[(String, Option<Bytes>, bool)]) -> MemoryEngine {
 fn engine_with_expiry(
     writes: &[(String, Option<Bytes>, bool)],
     expiry_ms: Option<u64>,
+) -> MemoryEngine {
+    engine_at_level(writes, expiry_ms, None)
+}
+
+fn engine_at_level(
+    writes: &[(String, Option<Bytes>, bool)],
+    expiry_ms: Option<u64>,
+    level: Option<FeatureLevel>,
 ) -> MemoryEngine {
     let group = GroupId {
         keyspace: KEYSPACE,
@@ -64,7 +74,11 @@ fn engine_with_expiry(
     let command = Command {
         hlc: Hlc(1),
         agreed_ms: None,
-        ops: ops.collect(),
+        ops: level
+            .map(|level| Op::RaiseLevel { level })
+            .into_iter()
+            .chain(ops)
+            .collect(),
     };
     let mut work = WriteWorkspace::new(&engine, false);
     shard.apply(1, command, &mut work).unwrap();
@@ -429,4 +443,54 @@ fn each_nonempty_directory_is_listed_once_among_the_keys() {
         page("a/", Some("a0"), 9, 2),
         ("a/ a/1 a/b/".to_owned(), false)
     );
+}
+
+#[test]
+fn pages_of_a_digest_add_up_to_the_whole_shard() {
+    let engine = engine(&[
+        put("a"),
+        put("b"),
+        sibling("b"),
+        put("c"),
+        delete("c"),
+        put("d"),
+    ]);
+    let place = ShardPrefix {
+        keyspace: KEYSPACE,
+        shard: SHARD,
+    };
+
+    let (mut total, mut pages, mut next) = (ShardDigest::default(), 0, Some(Bytes::new()));
+    while let Some(from) = next {
+        let page = digest::read_page(&engine, place, &from, 1).unwrap();
+        (total, pages, next) = (total.add(page.0), pages + 1, page.1);
+    }
+
+    assert_eq!((pages, total.keys, total.conflicts), (4, 3, 1));
+    assert_eq!(
+        digest::read_page(&engine, place, b"", usize::MAX),
+        Ok((total, None))
+    );
+    assert_eq!(
+        digest::read_page(&engine, place, b"past the end", 1),
+        Ok((ShardDigest::default(), None))
+    );
+}
+
+#[test]
+fn page_ends_among_deleted_keys_once_every_node_understands_that() {
+    let keys = (0..PAGE_READ_BYTES_MAX / 1000).map(|number| format!("{number:01000}"));
+    let writes: Vec<_> = keys
+        .flat_map(|key| [put(&key), delete(&key)])
+        .chain([put("live")])
+        .collect();
+    let page = |engine: &MemoryEngine, from: &str| scan(engine, from, None, 10, ScanFilter::Live);
+    let last_page = (vec!["live".to_owned()], false);
+
+    let upgraded = engine_at_level(&writes, None, Some(FeatureLevel::BOUNDED_PAGES));
+    let (cursor, more) = page(&upgraded, "");
+    assert!(more && cursor.len() == 1);
+    assert_eq!(page(&upgraded, &cursor[0]), last_page);
+
+    assert_eq!(page(&engine(&writes), ""), last_page);
 }

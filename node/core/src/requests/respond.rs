@@ -6,7 +6,7 @@
 
 use meridian_causal::OpId;
 
-use crate::api::inputs_outputs::ReleasedRead;
+use crate::api::inputs_outputs::{PinnedSnapshot, ReleasedRead};
 use crate::api::internal_requests::InternalResponse;
 use crate::api::request::{ReadResult, Receipt, Response};
 use crate::api::request_origin::RequestOrigin;
@@ -124,13 +124,28 @@ impl Core {
     }
 
     /// Executes a read that has nothing left to wait for. A read from the local driver (the server
-    /// code that runs this core) is handed back to the driver, which serves it. A read from another
-    /// node or from the core itself is served here.
+    /// code that runs this core) is handed back to the driver, which serves it. So is a range read
+    /// from another node. Other reads are served here.
     pub(crate) fn execute_read(&mut self, ready: ReadyRead) {
         let (origin, released) = self.prepare_read(ready);
         match origin {
             RequestOrigin::Driver(_) => self.tracker.out.reads.push(released),
             RequestOrigin::Core => {}
+            RequestOrigin::Peer(peer, _) if !released.query.is_small() => {
+                // The replica may be erased before the driver runs the read.
+                let pinned = released
+                    .pinned
+                    .clone()
+                    .map_or_else(|| self.node.engine.view().map(PinnedSnapshot::new), Ok);
+                match pinned {
+                    Ok(pinned) => self.tracker.out.peer_reads.push(ReleasedRead {
+                        peer: Some(peer),
+                        pinned: Some(pinned),
+                        ..released
+                    }),
+                    Err(error) => self.handle_failed_read(origin, released, error.into()),
+                }
+            }
             RequestOrigin::Peer(..) | RequestOrigin::Internal(_) => {
                 let sharding = self.node.sharding(released.keyspace);
                 match self.serve_released_read(&released, sharding) {
@@ -141,6 +156,25 @@ impl Core {
                     Err(error) => self.handle_failed_read(origin, released, error),
                 }
             }
+        }
+    }
+
+    /// Responds to a read that the driver has returned.
+    pub(crate) fn finish_read(&mut self, read: ReleasedRead, result: Result<ReadResult, Error>) {
+        let origin = read.peer.map_or(RequestOrigin::Driver(read.id), |peer| {
+            RequestOrigin::Peer(peer, read.id)
+        });
+        match result {
+            Ok(result) => self
+                .tracker
+                .respond_with_read(origin, result, &self.node.config.bounds),
+            Err(error)
+                if self.poisoned
+                    || matches!(error, Error::Overloaded { .. } | Error::KeyspaceNotFound) =>
+            {
+                self.tracker.respond(origin, Err(error));
+            }
+            Err(error) => self.handle_failed_read(origin, read, error),
         }
     }
 
@@ -160,6 +194,7 @@ impl Core {
         };
         let released = ReleasedRead {
             id,
+            peer: None,
             keyspace: read.keyspace,
             query: read.query,
             pinned,

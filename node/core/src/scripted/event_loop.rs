@@ -201,6 +201,15 @@ impl<S: Script> ScriptedCluster<S> {
                 let result = core.serve_released_read(read, core.node.sharding(read.keyspace));
                 out.replies.push((read.id, result.map(Response::Read)));
             }
+            for read in std::mem::take(&mut out.peer_reads) {
+                let result = core.serve_released_read(&read, core.node.sharding(read.keyspace));
+                let (read, result) = (Box::new(read), Box::new(result));
+                core.step(
+                    core.node.now,
+                    Input::ReadFinished { read, result },
+                    &mut out,
+                );
+            }
         }
         for (id, result) in out.replies.drain(..) {
             if self.responses.insert(id, result).is_some() {

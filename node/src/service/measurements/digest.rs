@@ -4,11 +4,16 @@
 //! have all writes that were acknowledged before the call. A leader in another zone would return
 //! the digest of its own copy instead.
 
+use std::collections::BTreeMap;
+use std::time::Instant;
+
+use bytes::Bytes;
 use meridian_causal::VersionVector;
 use meridian_core::Error;
 use meridian_core::api::read_levels::{AnnotatedRead, OnReplicaBehind, ShardSession};
 use meridian_core::api::request::{Query, Read, ReadLevel, ReadResult, Response, ShardDigest};
 use meridian_core::catalog::Mode;
+use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_core::ids::ShardId;
 use meridian_proto::admin::v1 as pb;
 
@@ -27,23 +32,16 @@ impl AdminService {
             .await
     }
 
-    async fn keyspace_digest(&self, target: MeasuredKeyspace) -> Result<Vec<pb::DigestRow>, Error> {
+    async fn keyspace_digest(
+        &self,
+        mut target: MeasuredKeyspace,
+    ) -> Result<Vec<pb::DigestRow>, Error> {
         let shared = &self.calls.shared;
         if !target.policy.zones.contains(&shared.zone) {
             return Ok(Vec::new());
         }
-        let reads = match target.policy.mode {
-            Mode::Async | Mode::Snapshot => self.zone_digest_reads(&target).await?,
-            Mode::Sync => self.replica_digest_reads(&target).await?,
-        };
-        let mut total = ShardDigest::default();
-        for result in self.read_shards(&target, reads).await? {
-            let result = self.require_local_zone(result)?;
-            let ReadResult::Digest(digest) = result else {
-                return Err(unexpected_response());
-            };
-            total = total.add(digest);
-        }
+
+        let total = self.hash_pages(&mut target).await?;
         Ok(vec![pb::DigestRow {
             zone: shared.zone_name.clone(),
             keyspace: target.name.clone(),
@@ -51,6 +49,44 @@ impl AdminService {
             conflicts: total.conflicts,
             digest: format!("{:032x}", total.sum),
         }])
+    }
+
+    /// Hashes one page of each shard at a time, so that the work ends soon after the call's deadline.
+    async fn hash_pages(&self, target: &mut MeasuredKeyspace) -> Result<ShardDigest, Error> {
+        let deadline = Instant::now() + target.timeout;
+        let mut cursors: BTreeMap<ShardId, Bytes> =
+            target.shards().map(|shard| (shard, Bytes::new())).collect();
+        let mut total = ShardDigest::default();
+
+        while !cursors.is_empty() {
+            target.timeout = deadline.saturating_duration_since(Instant::now());
+            // A mirror keeps a generation only briefly, so each round selects the current one.
+            let reads = match target.policy.mode {
+                Mode::Async | Mode::Snapshot => self.zone_digest_reads(target).await?,
+                Mode::Sync => self.replica_digest_reads(target).await?,
+            };
+            let pages = target.shards().zip(reads).filter_map(|(shard, mut read)| {
+                let from = cursors.get(&shard)?.clone();
+                if target.catalog.level >= FeatureLevel::BOUNDED_PAGES {
+                    read.query = Query::DigestPage { shard, from };
+                }
+                Some((shard, read))
+            });
+
+            let results = self.read_shards(target, pages.collect()).await?;
+            for (shard, result) in std::mem::take(&mut cursors).into_keys().zip(results) {
+                let result = self.require_local_zone(result)?;
+                let (ReadResult::Digest(digest) | ReadResult::DigestPage(digest, _)) = result
+                else {
+                    return Err(unexpected_response());
+                };
+                total = total.add(digest);
+                if let ReadResult::DigestPage(_, Some(next)) = result {
+                    cursors.insert(shard, next);
+                }
+            }
+        }
+        Ok(total)
     }
 
     /// Builds the reads that hash each shard of an `async` or `snapshot` keyspace. They go to this
@@ -81,7 +117,10 @@ impl AdminService {
             },
             session: Some(Box::default()),
         };
-        let probes = target.shards().map(empty_read).collect();
+        let probes = target
+            .shards()
+            .map(|shard| (shard, empty_read(shard)))
+            .collect();
         let results = self.read_shards(target, probes).await?.into_iter();
         let read = |(shard, result)| {
             let ReadResult::Annotated(annotated) = result else {
@@ -98,13 +137,13 @@ impl AdminService {
         target.shards().zip(results).map(read).collect()
     }
 
-    /// Executes one read per shard, and returns the results in shard order.
+    /// Executes the reads, and returns their results in order.
     async fn read_shards(
         &self,
         target: &MeasuredKeyspace,
-        reads: Vec<Read>,
+        reads: Vec<(ShardId, Read)>,
     ) -> Result<Vec<ReadResult>, Error> {
-        let requests = target.shards().zip(reads).map(|(shard, read)| CoreCall {
+        let requests = reads.into_iter().map(|(shard, read)| CoreCall {
             kind: RequestKind::Digest,
             keyspace: target.id,
             shard,

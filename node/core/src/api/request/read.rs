@@ -210,6 +210,14 @@ pub enum Query {
         /// Whether to return the key's stamp.
         is_stamped: bool,
     },
+    /// Like [`Query::Digest`], for a bounded part of the shard. Returns
+    /// [`ReadResult::DigestPage`](super::ReadResult::DigestPage).
+    DigestPage {
+        /// The shard.
+        shard: ShardId,
+        /// The cursor from the previous page, or nothing for the first.
+        from: Bytes,
+    },
 }
 
 impl Query {
@@ -226,6 +234,7 @@ impl Query {
             Self::Changes(_) => FeatureLevel::REMOTE_WATCHES,
             Self::Metadata { .. } => FeatureLevel::METADATA_READS,
             Self::Fields { .. } => FeatureLevel::LARGE_COLLECTIONS,
+            Self::DigestPage { .. } => FeatureLevel::BOUNDED_PAGES,
             Self::Get { .. }
             | Self::Scan { .. }
             | Self::Digest { .. }
@@ -234,6 +243,30 @@ impl Query {
             | Self::Validate { .. }
             | Self::Leases { .. }
             | Self::RecoveredWrites { .. } => FeatureLevel::FIRST,
+        }
+    }
+
+    /// Returns whether the query reads so few keys that running it on another thread is not worthwhile.
+    pub fn is_small(&self) -> bool {
+        match self {
+            Self::Get { .. }
+            | Self::StampedGet { .. }
+            | Self::Metadata { .. }
+            | Self::Changes(_)
+            | Self::Leases { .. } => true,
+            Self::Fields { selection, .. } => selection.is_point_read(),
+            Self::Validate { compare, .. } => {
+                compare.len() <= crate::limits::INLINE_COMPARISONS_MAX
+                    && compare.iter().all(|comparison| comparison.key().is_some())
+            }
+            Self::Scan { .. }
+            | Self::Digest { .. }
+            | Self::DigestPage { .. }
+            | Self::Count { .. }
+            | Self::Range { .. }
+            | Self::BackupDelta(_)
+            | Self::Invalidation(_)
+            | Self::RecoveredWrites { .. } => false,
         }
     }
 
@@ -259,6 +292,7 @@ impl Query {
             | Self::Fields { key, .. } => shard_of(key),
             Self::Scan { shard, .. }
             | Self::Digest { shard }
+            | Self::DigestPage { shard, .. }
             | Self::Count { shard, .. }
             | Self::Range { shard, .. }
             | Self::Validate { shard, .. }

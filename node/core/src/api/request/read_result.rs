@@ -22,7 +22,7 @@ pub enum ReadResult {
     Key(SiblingSet),
     /// One page of a scan, sorted by key. With `keys_only`, the values are empty.
     Page {
-        /// The keys and their sibling sets.
+        /// The keys and their sibling sets. A page that found only deleted keys may have the last of them.
         keys: Vec<(Bytes, SiblingSet)>,
         /// Whether more keys may follow the last one.
         more: bool,
@@ -82,6 +82,8 @@ pub enum ReadResult {
     Invalidation(InvalidatedKeys),
     /// A page of a shard's changes, or its position, for a watch.
     Changes(WatchResult),
+    /// The digest of a part of a shard, and the cursor of the next part if there is one.
+    DigestPage(ShardDigest, Option<Bytes>),
 }
 
 impl ReadResult {
@@ -122,6 +124,7 @@ impl ReadResult {
             Self::Key(_)
             | Self::Page { .. }
             | Self::Digest(_)
+            | Self::DigestPage(..)
             | Self::Count(_)
             | Self::Invalidation(_)
             | Self::Changes(_)

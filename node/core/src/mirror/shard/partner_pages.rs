@@ -13,7 +13,7 @@ use super::{MirrorShard, PageSource};
 use crate::api::internal_requests::{InternalResponse, MirrorPartnerFetch};
 use crate::api::mirror::MirrorPage;
 use crate::error::Error;
-use crate::limits::{MIRROR_PAGE_BYTES, MIRROR_PAGE_VISITS};
+use crate::limits::{MIRROR_PAGE_BYTES, MIRROR_PAGE_READ_BYTES_MAX, MIRROR_PAGE_VISITS};
 use crate::mirror::Mirrors;
 use crate::mirror::codec::{self, KeyedRecords};
 use crate::node_context::NodeContext;
@@ -117,15 +117,21 @@ fn newest_versions(
     );
     let mut records = KeyedRecords::new();
     let (mut bytes, mut visits, mut next) = (0_usize, 0_usize, None);
+    let mut read_bytes = 0;
     let mut last_key: Option<Vec<u8>> = None;
     let mut visit = |stored: &[u8], record: &[u8], is_damaged: bool| {
         let (key, generation) = MirrorVersionKey::decode(stored)?;
         let is_new_key = last_key.as_ref() != Some(&key);
-        if is_new_key && (bytes >= MIRROR_PAGE_BYTES || visits >= MIRROR_PAGE_VISITS) {
+        if is_new_key
+            && (bytes >= MIRROR_PAGE_BYTES
+                || visits >= MIRROR_PAGE_VISITS
+                || read_bytes >= MIRROR_PAGE_READ_BYTES_MAX)
+        {
             next = Some(Bytes::from(key));
             return Ok(ControlFlow::Break(()));
         }
         visits += 1;
+        read_bytes += record.len();
         // A key's versions are stored newest first.
         let is_sent = records.last().is_some_and(|(sent, _)| *sent == key);
         if generations.contains(&generation) && !is_sent {

@@ -55,7 +55,7 @@ pub(super) fn reads_key(query: &Query, key: &Bytes) -> bool {
         | Query::Fields { key: read, .. }
         | Query::Metadata { key: read } => read == key,
         Query::Scan { from, to, .. } | Query::Range { from, to, .. } => within(from, to.as_deref()),
-        Query::Digest { .. } | Query::Count { .. } => true,
+        Query::Digest { .. } | Query::DigestPage { .. } | Query::Count { .. } => true,
         Query::BackupDelta(request) => !matches!(
             request.selection,
             BackupSelection::KeepAlive | BackupSelection::RequireEarlierRead
@@ -91,9 +91,10 @@ pub(crate) fn blocking_transactions(locks: &ShardLocks, query: &Query) -> BTreeS
         Query::Scan { from, to, .. } | Query::Range { from, to, .. } => {
             locks.writers_in(from, to.as_deref())
         }
-        Query::Digest { .. } | Query::Count { .. } | Query::BackupDelta(_) => {
-            locks.writers_in(&[], None)
-        }
+        Query::Digest { .. }
+        | Query::DigestPage { .. }
+        | Query::Count { .. }
+        | Query::BackupDelta(_) => locks.writers_in(&[], None),
         Query::Leases { .. }
         | Query::RecoveredWrites { .. }
         | Query::Invalidation(_)
@@ -113,6 +114,7 @@ fn is_multi_key(query: &Query) -> bool {
         Query::Scan { .. }
         | Query::Range { .. }
         | Query::Digest { .. }
+        | Query::DigestPage { .. }
         | Query::Count { .. }
         | Query::Invalidation(_)
         | Query::Changes(_)
