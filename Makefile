@@ -44,7 +44,7 @@ BUILD_SHIPPED = $(CARGO_BUILD) $(if $(filter dev,$(PROFILE)),--workspace,-p meri
 .PHONY: test build-tests fmt fmt-check clippy lint audit
 .PHONY: swarm swarm-long experiments
 .PHONY: conformance incidents python-check analytics-check grpc-check examples-check redis-check console-check
-.PHONY: members-check repair-check sites-check space-check drills containers-check chart-check kubernetes-check
+.PHONY: soak members-check repair-check sites-check space-check drills containers-check chart-check kubernetes-check
 
 ##@ Try Meridian
 
@@ -183,6 +183,10 @@ console-check: binaries ## Test the web console in a browser against a temporary
 	@chaos/e2e/console-check.sh "$(BIN_DIR)"
 
 ##@ Test operations and deployments
+
+soak: PROFILE = release
+soak: all-binaries ## Run an hour of load on 10 million keys, through faults and administration (OPTIONS="--keys 1000000 --nodes 3 --minutes 20")
+	@"$(BIN_DIR)/kv-chaos" soak --report "$(TARGET)/soak.html" $(OPTIONS)
 
 members-check: binaries ## Grow a zone from one node to six, move the nodes and shrink it again, under load
 	@$(BUILD) --bin kv-chaos

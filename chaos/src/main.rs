@@ -68,6 +68,9 @@ enum Command {
     Check(CheckArgs),
     /// Run a fault experiment defined in a TOML file, and report which guarantees held.
     Run(experiments::RunArgs),
+    /// Run a mixed load on three zones for an hour, through faults, a split, mode changes, a scrub and a restore.
+    #[cfg(feature = "local")]
+    Soak(experiments::SoakArgs),
     /// Compare the results of several experiments in one report.
     Compare(experiments::CompareArgs),
     /// Clean up after killed experiments: stop their nodes, and undo their faults on containers.
@@ -299,6 +302,8 @@ fn main() -> ExitCode {
         Command::Compare(args) => return experiments::compare(&args),
         #[cfg(feature = "local")]
         Command::Heal => return experiments::heal(),
+        #[cfg(feature = "local")]
+        Command::Soak(args) => return experiments::soak(&args),
     };
     match result {
         Ok(true) => ExitCode::SUCCESS,

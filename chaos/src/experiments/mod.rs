@@ -35,6 +35,8 @@ mod unreplicated_writes;
 #[cfg(feature = "local")]
 pub use command::heal;
 pub use command::{CompareArgs, RunArgs, compare, run};
+#[cfg(feature = "local")]
+pub use real::soak::{SoakArgs, soak};
 
 use experiment::{Experiment, ExperimentKeyspace};
 use meridian_core::catalog::{AckRequirement, Mode, OnZoneLoss};

@@ -151,6 +151,11 @@ impl Cluster {
         self.dir.join("cluster.toml")
     }
 
+    /// Returns the path of the node binary.
+    pub fn program(&self) -> &Path {
+        &self.program
+    }
+
     /// Returns the data directory of a node.
     pub fn data_dir(&self, name: &str) -> PathBuf {
         self.dir.join(name)

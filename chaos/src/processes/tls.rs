@@ -9,8 +9,8 @@ use meridian_tls::{Identity, Role, TlsError};
 
 use super::topology::{CLUSTER_NAME, Topology};
 
-/// The validity period of the certificates. It is longer than any experiment.
-const CERT_VALIDITY: Duration = Duration::from_hours(24);
+/// The validity period of the certificates. Nodes would warn about a short one.
+const CERT_VALIDITY: Duration = Duration::from_hours(365 * 24);
 
 /// The paths of the files that a cluster with TLS needs.
 #[derive(Clone, Debug)]

@@ -76,6 +76,11 @@ impl TopologyNode {
         format!("{}:{REDIS_PORT}", self.host)
     }
 
+    /// Returns the address of the node's Prometheus endpoint.
+    pub fn metrics_addr(&self) -> String {
+        format!("{}:{METRICS_PORT}", self.host)
+    }
+
     fn addrs(&self) -> [String; 3] {
         [CLIENT_PORT, PEER_PORT, METRICS_PORT].map(|port| format!("{}:{port}", self.host))
     }

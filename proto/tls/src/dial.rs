@@ -83,6 +83,14 @@ impl Dialer {
         self.handshake(authority, FRAMED_ALPN_ID).await
     }
 
+    /// Connects to a port that speaks HTTP/1.1, such as the metrics port.
+    ///
+    /// # Errors
+    /// Fails like [`Dialer::connect_framed`].
+    pub async fn connect_http1(&self, authority: &str) -> io::Result<TlsStream<TcpStream>> {
+        self.handshake(authority, b"http/1.1").await
+    }
+
     async fn handshake(&self, authority: &str, alpn_id: &[u8]) -> io::Result<TlsStream<TcpStream>> {
         let stream = connect_plain(authority).await?;
         let config = client_config(&self.reloader.current(), self.node.clone());

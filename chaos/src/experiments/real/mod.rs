@@ -27,6 +27,7 @@ mod load;
 mod op_classifier;
 mod orphaned_nodes;
 mod processes;
+pub(super) mod soak;
 mod verdicts;
 mod zone_links;
 

@@ -69,8 +69,7 @@ pub(super) fn is_owner_running(pid: &str) -> bool {
 }
 
 /// Returns the `kv-node` processes that have `dir` on their command line.
-fn find_node_pids(dir: &Path) -> Vec<Pid> {
-    let dir = dir.to_string_lossy().into_owned();
+pub(super) fn find_node_pids(dir: &Path) -> Vec<Pid> {
     let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
     let pids = entries.filter_map(|entry| {
         let pid = entry.file_name().to_str()?.parse().ok()?;
@@ -78,7 +77,7 @@ fn find_node_pids(dir: &Path) -> Vec<Pid> {
         let cmdline = String::from_utf8_lossy(&cmdline).into_owned();
         let mut args = cmdline.split('\0');
         let is_node = args.next()?.ends_with("kv-node");
-        (is_node && args.any(|arg| arg.starts_with(&dir))).then(|| Pid::from_raw(pid))?
+        (is_node && args.any(|arg| Path::new(arg).starts_with(dir))).then(|| Pid::from_raw(pid))?
     });
     pids.collect()
 }
