@@ -107,8 +107,11 @@ impl PendingWrite {
             let (key, value) = (self.record.key.clone(), self.record.value.clone());
             let started_at = Instant::now();
             let result = match (&self.record.fields, self.record.expires_at_ms) {
-                _ if self.record.members.is_some() => self.put_members(&client, options).await,
-                (Some(_), _) => self.put_map(&client, options).await,
+                // Boxed, so that the future of every plain put is not as large as these.
+                _ if self.record.members.is_some() => {
+                    Box::pin(self.put_members(&client, options)).await
+                }
+                (Some(_), _) => Box::pin(self.put_map(&client, options)).await,
                 (None, Some(at_ms)) => {
                     let put = client.put_until((key, value), at_ms, &options);
                     put.await.map(drop)

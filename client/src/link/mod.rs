@@ -228,7 +228,8 @@ impl Link {
             return Ok(stream);
         }
         let limit = until.min(Instant::now() + OPEN_TIME_MAX);
-        match timeout_at(limit.into(), self.open()).await {
+        // Boxed, because every operation would otherwise allocate and copy this large future.
+        match timeout_at(limit.into(), Box::pin(self.open())).await {
             Ok(opened) => opened,
             Err(_elapsed) => Err(self.unreachable("connection attempt timed out")),
         }

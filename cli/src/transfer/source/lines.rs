@@ -60,7 +60,9 @@ impl<R: BufRead> LineReader<R> {
                 return Ok(has_data.then_some(b""));
             }
             has_data = true;
-            let end = available.iter().position(|byte| b"\r\n".contains(byte));
+            let end = available
+                .iter()
+                .position(|byte| matches!(byte, b'\r' | b'\n'));
             let chunk = available.get(..end.unwrap_or(available.len()));
             let chunk = chunk.unwrap_or_default();
             if into.len() + chunk.len() > RECORD_BYTES_MAX {
