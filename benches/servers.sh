@@ -16,6 +16,8 @@ namespaces=()
 mounts=()
 # The process id of each Meridian node, by its number.
 node_pids=()
+# Further flags for every Meridian node.
+node_flags=()
 
 # A profile or variable of the user must not point kv at another cluster.
 for name in $(compgen -e KV_); do unset "$name"; done
@@ -68,7 +70,8 @@ write_cluster_file() {
 
 # start_node NUMBER HOST: starts one node of the cluster file. It serves Redis clients on port 7403.
 start_node() {
-    start "n$1" "$bin/kv-node" --cluster "$work/cluster.toml" --node "n$1" --data "$work/n$1" --core-threads 1 --redis-addr "$2:7403"
+    start "n$1" "$bin/kv-node" --cluster "$work/cluster.toml" --node "n$1" --data "$work/n$1" --core-threads 1 --redis-addr "$2:7403" \
+        "${node_flags[@]}"
     node_pids[$1]=$!
 }
 

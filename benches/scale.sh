@@ -1,0 +1,58 @@
+#!/usr/bin/env bash
+# Grows one node with a memory limit of 4 GiB. At each size, waits for compactions to end, and measures gets, puts and a restart.
+#
+#     benches/scale.sh BIN_DIR KEYS...
+#
+# BIN_DIR holds release builds of kv, kv-node and kv-bench. KEYS are the sizes, in ascending order. The page cache is not limited.
+set -euo pipefail
+: "${2:?usage: scale.sh BIN_DIR KEYS...}"
+printf '%s\n' "${@:2}" | sort --check --numeric-sort --unique
+# shellcheck source=benches/servers.sh
+source "$(dirname "${BASH_SOURCE[0]}")/servers.sh" "$1"
+"$benches/../deploy/prerequisites.sh" redis-server >&2
+
+host=127.79.$((RANDOM % 250 + 1)).1
+echo "memory_limit_bytes = $((4 << 30))" >"$work/node.toml"
+node_flags=(--config "$work/node.toml")
+start_meridian "z:$host"
+
+# import_keys FIRST END: writes random values of 100 bytes, under the names that redis-benchmark uses.
+import_keys() {
+    head -c $((($2 - $1) * 75)) /dev/urandom | base64 --wrap 100 |
+        awk -v first="$1" '{ printf "{\"key\":\"key:%012d\",\"value\":\"%s\"}\n", first + NR - 1, $0 }' |
+        "$bin/kv" --endpoints "$host:7400" import --format jsonl - >&2
+}
+
+written_mib() { awk '/^wchar/ { printf "%.0f", $2 / 1048576 }' "/proc/${node_pids[1]}/io"; }
+
+await_compactions() {
+    local before=-10
+    while (($(written_mib) - before > 2)); do
+        before=$(written_mib)
+        sleep 5
+    done
+}
+
+# rates COMMAND KEYS REQUESTS: prints the requests per second of three rounds, in ascending order.
+rates() {
+    for _ in 1 2 3; do
+        redis-benchmark -h "$host" -p 7403 --csv -t "$1" -r "$2" -n "$3" -d 100 -c 4 -P 16
+    done | awk -F '"' '$4 + 0 > 0 { printf "%.0f\n", $4 }' | sort -n | paste -s -d ' '
+}
+
+stored=0
+for keys in "${@:2}"; do
+    import_keys "$stored" "$keys"
+    stored=$keys
+    await_compactions
+
+    gets=$(rates get "$keys" 300000)
+    puts=$(rates set "$keys" 100000)
+    echo "$keys keys: $gets gets and $puts puts per second"
+    print_usage 1 "$keys keys"
+
+    kill_node 1
+    started_ms=$(date +%s%3N)
+    restart_node 1 "$host"
+    echo "$keys keys: ready $(($(date +%s%3N) - started_ms)) ms after a restart"
+done
