@@ -238,7 +238,7 @@ impl CoreThread {
         }) else {
             return;
         };
-        // A core thread that has exited responds to nobody.
+        // The send fails only if the core thread has exited. The request then times out.
         let finish = move |read, result| {
             drop(inbox.send(InboxItem::PeerRead(Box::new(read), Box::new(result))));
         };
