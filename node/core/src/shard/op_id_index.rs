@@ -2,14 +2,11 @@
 //!
 //! Op id records are stored per log entry, in arrival order, which adds almost no cost to a write.
 //! This index finds the entry that contains a given op id. Almost every write has a new op id, and
-//! the index establishes that by reading one CPU cache line per segment.
+//! the index establishes that by reading about one CPU cache line per segment.
 //!
 //! Each segment holds the op ids of consecutive log entries. Op ids are evicted in log order, and a
-//! segment is dropped once its last entry is evicted. A segment has a blocked Bloom filter, in
-//! which all bits of an op id are in one cache line (Putze, Sanders, Singler: Cache-, Hash- and
-//! Space-Efficient Bloom Filters, 2007). It also lists a 16-bit fingerprint and the log entry of
-//! each op id, in order. The fingerprints are searched only for op ids that pass the filter: every
-//! retry, and two in a thousand new op ids.
+//! segment is dropped once its last entry is evicted. A segment is a hash table with linear probing,
+//! which stores a 16-bit fingerprint and the log entry of each op id.
 //!
 //! The index can return false positives, so the caller must read the stored op ids of each entry
 //! returned.
@@ -20,28 +17,23 @@
 use std::collections::VecDeque;
 use std::ops::ControlFlow;
 
+use az::{SaturatingAs, WrappingAs};
 use meridian_storage::Read;
 
 use crate::error::Error;
 use crate::store::keys::{LogEntryOpsKey, ShardPrefix};
 use crate::store::meta::ShardMeta;
 
-/// The capacity of the first segment, in op ids. Each further segment has four times the capacity
-/// of the previous one.
-const FIRST_SEGMENT_IDS: usize = 1 << 10;
+/// The minimum capacity of a segment, in op ids.
+const SEGMENT_IDS_MIN: usize = 1 << 10;
 /// The maximum capacity of a segment, in op ids, each of which takes 8 bytes.
 ///
 /// A segment is dropped as a whole, so this bounds the number of evicted op ids that a shard keeps
 /// in memory. A smaller value would give more segments, and every write checks all of them: the
 /// million op ids of a busy shard would need 16 segments of 2^16.
 const SEGMENT_IDS_MAX: usize = 1 << 18;
-/// The number of op ids that one Bloom filter block is sized for.
-const IDS_PER_BLOCK: usize = 32;
-/// The number of bits that an op id sets in its Bloom filter block.
-const BITS_PER_ID: u32 = 6;
-
-/// One block of a Bloom filter, the size of a CPU cache line.
-type FilterBlock = [u64; 8];
+/// The fingerprint of an unused slot.
+const EMPTY: u16 = 0;
 
 /// Maps an op id (a write's idempotency key) to the log entries that may have recorded it.
 #[derive(Clone, Debug, Default)]
@@ -53,17 +45,17 @@ pub(super) struct OpIdIndex {
     stored_bytes: usize,
 }
 
-/// One segment of the index: the op ids (idempotency keys) of a run of consecutive log entries,
-/// with a Bloom filter over them.
+/// One segment of the index: the op ids of a run of consecutive log entries.
 ///
-/// Invariant: `fingerprints` and `offsets` describe the same op ids, in log order.
+/// Invariant: at least a quarter of the slots are unused, so a search passes about eight on average.
 #[derive(Clone, Debug)]
 struct OpIdSegment {
     first_index: u64,
     last_index: u64,
-    blocks: Vec<FilterBlock>,
+    id_count: usize,
+    /// The fingerprint in each slot. The search for a new op id reads nothing else.
     fingerprints: Vec<u16>,
-    /// The log index of each op id's entry, relative to `first_index`.
+    /// The log index in each slot, relative to `first_index`.
     offsets: Vec<u32>,
 }
 
@@ -116,18 +108,14 @@ impl OpIdIndex {
     /// Inserts an op id that the entry at `index` recorded. `index` must not be less than in
     /// earlier calls.
     pub(super) fn insert(&mut self, index: u64, id: u128) {
-        let fits = |segment: &OpIdSegment| {
-            segment.id_count() < segment.capacity() && segment.offset_of(index).is_some()
-        };
+        let fits = |segment: &OpIdSegment| segment.has_room() && segment.offset_of(index).is_some();
         if !self.segments.back().is_some_and(fits) {
-            let capacity = self.segments.back().map_or(FIRST_SEGMENT_IDS, |segment| {
-                segment.capacity().saturating_mul(4)
-            });
-            self.segments.push_back(OpIdSegment::with_capacity(
-                capacity.min(SEGMENT_IDS_MAX),
-                index,
-            ));
+            let retained: usize = self.segments.iter().map(|segment| segment.id_count).sum();
+            let capacity = retained.clamp(SEGMENT_IDS_MIN, SEGMENT_IDS_MAX);
+            self.segments
+                .push_back(OpIdSegment::with_capacity(capacity, index));
         }
+
         if let Some(segment) = self.segments.back_mut() {
             segment.insert(index, id);
         }
@@ -148,31 +136,25 @@ impl OpIdIndex {
     /// Some of them may already be evicted.
     pub(super) fn candidates(&self, id: u128) -> impl Iterator<Item = u64> + '_ {
         let hash = OpIdHash::new(id);
-        let fingerprint = hash.fingerprint;
         let segments = self.segments.iter().rev();
-        segments
-            .filter(move |segment| segment.may_contain(&hash))
-            .flat_map(move |segment| segment.candidates(fingerprint))
+        segments.flat_map(move |segment| segment.candidates(hash))
     }
 }
 
 impl OpIdSegment {
     fn with_capacity(capacity: usize, first_index: u64) -> Self {
+        let slots = (capacity * 4).div_ceil(3);
         Self {
             first_index,
             last_index: first_index,
-            blocks: vec![[0; 8]; capacity.div_ceil(IDS_PER_BLOCK)],
-            fingerprints: Vec::new(),
-            offsets: Vec::new(),
+            id_count: 0,
+            fingerprints: vec![EMPTY; slots],
+            offsets: vec![0; slots],
         }
     }
 
-    fn id_count(&self) -> usize {
-        self.fingerprints.len()
-    }
-
-    fn capacity(&self) -> usize {
-        self.blocks.len().saturating_mul(IDS_PER_BLOCK)
+    fn has_room(&self) -> bool {
+        self.id_count < self.fingerprints.len() * 3 / 4
     }
 
     /// Returns `index` relative to the start of this segment, or `None` if the offset does not fit
@@ -186,66 +168,60 @@ impl OpIdSegment {
         let Some(offset) = self.offset_of(index) else {
             return;
         };
-        self.last_index = index;
-        let bits = OpIdHash::new(id);
-        let block_index = self.block_index(&bits);
-        if let Some(block) = self.blocks.get_mut(block_index) {
-            for (word, bits) in block.iter_mut().zip(bits.mask) {
-                *word |= bits;
-            }
+
+        let hash = OpIdHash::new(id);
+        let slot =
+            (self.first_slot(hash) + self.used_slots(hash).count()) % self.fingerprints.len();
+        if let Some(stored) = self
+            .fingerprints
+            .get_mut(slot)
+            .zip(self.offsets.get_mut(slot))
+        {
+            (*stored.0, *stored.1) = (hash.fingerprint, offset);
         }
-        self.fingerprints.push(bits.fingerprint);
-        self.offsets.push(offset);
+        self.last_index = index;
+        self.id_count += 1;
     }
 
-    fn may_contain(&self, bits: &OpIdHash) -> bool {
-        let block = self.blocks.get(self.block_index(bits));
-        block.is_some_and(|block| {
-            let mut words = block.iter().zip(bits.mask);
-            words.all(|(word, bits)| word & bits == bits)
-        })
+    /// Returns the entries of an op id in log order, among false positives.
+    fn candidates(&self, hash: OpIdHash) -> impl Iterator<Item = u64> + '_ {
+        self.used_slots(hash)
+            .filter(move |(_, stored)| *stored == hash.fingerprint)
+            .filter_map(|(slot, _)| self.offsets.get(slot))
+            .map(|offset| self.first_index.saturating_add(u64::from(*offset)))
     }
 
-    fn candidates(&self, fingerprint: u16) -> impl Iterator<Item = u64> + '_ {
-        let pairs = self.fingerprints.iter().zip(&self.offsets);
-        pairs
-            .filter(move |(stored, _)| **stored == fingerprint)
-            .map(|(_, offset)| self.first_index.saturating_add(u64::from(*offset)))
+    /// Returns the slots that may hold an op id, with their fingerprints.
+    fn used_slots(&self, hash: OpIdHash) -> impl Iterator<Item = (usize, u16)> + '_ {
+        let first = self.first_slot(hash);
+        (first..self.fingerprints.len())
+            .chain(0..first)
+            .map_while(|slot| {
+                let stored = *self.fingerprints.get(slot)?;
+                (stored != EMPTY).then_some((slot, stored))
+            })
     }
 
-    fn block_index(&self, id_hash: &OpIdHash) -> usize {
-        let blocks = u128::try_from(self.blocks.len()).unwrap_or(0);
-        usize::try_from(u128::from(id_hash.hash).saturating_mul(blocks) >> 64).unwrap_or(0)
+    fn first_slot(&self, hash: OpIdHash) -> usize {
+        let slots = self.fingerprints.len().saturating_as::<u64>();
+        ((u64::from(hash.position) * slots) >> 32).saturating_as()
     }
 }
 
 /// The hash values that represent an op id in the index.
+#[derive(Clone, Copy)]
 struct OpIdHash {
-    /// The hash whose upper bits select the op id's Bloom filter block.
-    hash: u64,
-    /// The bits that the op id sets in its Bloom filter block.
-    mask: FilterBlock,
+    /// Where a search starts, as a fraction of the slots.
+    position: u32,
     fingerprint: u16,
 }
 
 impl OpIdHash {
     fn new(id: u128) -> Self {
-        let [high, low] =
-            [id >> 64, id & u128::from(u64::MAX)].map(|half| u64::try_from(half).unwrap_or(0));
-        let hash = mix(mix(high) ^ low);
-        let mut mask = [0; 8];
-        let mut bits = mix(hash);
-        let [.., upper, lower] = mix(bits).to_be_bytes();
-        for _ in 0..BITS_PER_ID {
-            if let Some(word) = mask.get_mut(usize::try_from(bits & 7).unwrap_or(0)) {
-                *word |= 1 << ((bits >> 3) & 63);
-            }
-            bits >>= 9;
-        }
+        let hash = mix(mix((id >> 64).wrapping_as()) ^ id.wrapping_as::<u64>());
         Self {
-            hash,
-            mask,
-            fingerprint: u16::from_be_bytes([upper, lower]),
+            position: (hash >> 32).wrapping_as(),
+            fingerprint: hash.wrapping_as::<u16>().max(EMPTY + 1),
         }
     }
 }
@@ -280,48 +256,54 @@ mod tests {
 
     #[test]
     fn inserted_op_ids_are_found_with_few_false_positives() {
-        let index = build_index(0..200_000);
-        let sample = || ids(0..200_000).step_by(997);
-        assert!(sample().all(|pair| has_candidate(&index, pair)));
-        let false_positives: usize = ids(200_000..300_000)
+        let index = build_index(0..600_000);
+        assert!(
+            ids(0..600_000)
+                .step_by(7)
+                .all(|pair| has_candidate(&index, pair))
+        );
+
+        let false_positives: usize = ids(600_000..700_000)
             .map(|(_, id)| index.candidates(id).count())
             .sum();
         assert!(
-            false_positives < 600,
+            false_positives < 200,
             "{false_positives} entries would be read for nothing"
         );
-        let passed = ids(200_000..300_000);
-        let passes = |id| {
-            let bits = OpIdHash::new(id);
-            index
-                .segments
-                .iter()
-                .any(|segment| segment.may_contain(&bits))
-        };
-        let passed = passed.filter(|(_, id)| passes(*id));
-        let (passed, segments) = (passed.count(), index.segments.len());
-        assert!(passed < 1_500, "{passed} of 100,000 pass {segments} parts");
+    }
+
+    #[test]
+    fn colliding_op_ids_wrap_around_a_full_segment_in_log_order() {
+        for id in 0..10 {
+            let mut index = OpIdIndex::default();
+            (0..1_024).for_each(|entry| index.insert(entry, id));
+            assert!(index.candidates(id).eq(0..1_024));
+        }
     }
 
     #[test]
     fn segment_is_dropped_only_when_its_last_entry_is_evicted() {
-        let mut index = build_index(0..5_000);
-        index.evict_before(1_023);
-        assert!(
-            ids(1_023..5_000)
-                .step_by(7)
-                .all(|pair| has_candidate(&index, pair))
-        );
-        assert_eq!(index.segments.len(), 2);
-        index.evict_before(1_024);
-        assert_eq!(index.segments.len(), 1);
-        assert!(
-            ids(1_024..5_000)
-                .step_by(7)
-                .all(|pair| has_candidate(&index, pair))
-        );
-        index.evict_before(5_000);
-        assert!(index.segments.is_empty());
+        let mut index = build_index(0..2_000);
+        for (first, segments) in [(1_023, 2), (1_024, 1), (2_000, 0)] {
+            index.evict_before(first);
+            assert_eq!(index.segments.len(), segments);
+            assert!(ids(first..2_000).all(|pair| has_candidate(&index, pair)));
+        }
+    }
+
+    #[test]
+    fn memory_follows_the_retained_op_ids() {
+        let mut index = OpIdIndex::default();
+        for (entry, id) in ids(0..100_000) {
+            index.insert(entry, id);
+            index.evict_before(entry.saturating_sub(2_000));
+        }
+        let slots: usize = index
+            .segments
+            .iter()
+            .map(|segment| segment.offsets.len())
+            .sum();
+        assert!(slots < 12_000, "{slots}");
     }
 
     #[test]
