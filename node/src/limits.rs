@@ -10,6 +10,9 @@ pub(crate) const DEADLINE_DEFAULT: Duration = Duration::from_secs(5);
 /// by retrying.
 pub(crate) const DEADLINE_MAX: Duration = Duration::from_mins(1);
 
+/// Maximum deadline of a digest, which reads a whole keyspace, so a retry would start again.
+pub(crate) const DIGEST_DEADLINE_MAX: Duration = Duration::from_hours(24);
+
 /// Number of tables that stay open even with a low open file limit. They hold 16 GiB.
 pub(crate) const TABLES_OPEN_MIN: usize = 256;
 

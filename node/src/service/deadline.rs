@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tonic::metadata::MetadataMap;
 
-use crate::limits::{DEADLINE_DEFAULT, DEADLINE_MAX};
+use crate::limits::{DEADLINE_DEFAULT, DEADLINE_MAX, DIGEST_DEADLINE_MAX};
 
 /// Returns the timeout of an operation on the `Operate` stream. A `deadline_ms` of 0 selects the
 /// default.
@@ -23,15 +23,22 @@ const RESPONSE_MARGIN: Duration = Duration::from_millis(100);
 /// Returns the timeout of a unary call from its `grpc-timeout` header, or `default` if the header
 /// is missing or invalid.
 pub(super) fn from_header(metadata: &MetadataMap, default: Duration) -> Duration {
+    requested_in(metadata, default).min(DEADLINE_MAX)
+}
+
+/// Like [`from_header`], for a digest.
+pub(super) fn of_digest(metadata: &MetadataMap, default: Duration) -> Duration {
+    requested_in(metadata, default).min(DIGEST_DEADLINE_MAX)
+}
+
+fn requested_in(metadata: &MetadataMap, default: Duration) -> Duration {
     let requested = metadata
         .get("grpc-timeout")
         .and_then(|value| value.to_str().ok())
         .and_then(parse_grpc_timeout);
-    requested
-        .map_or(default, |requested| {
-            requested.saturating_sub(RESPONSE_MARGIN.min(requested / 5))
-        })
-        .min(DEADLINE_MAX)
+    requested.map_or(default, |requested| {
+        requested.saturating_sub(RESPONSE_MARGIN.min(requested / 5))
+    })
 }
 
 /// Returns the timeout of a unary call that can also have a deadline in its message. The shorter of
@@ -63,6 +70,19 @@ mod tests {
         let mut metadata = MetadataMap::new();
         metadata.insert("grpc-timeout", timeout.parse().unwrap());
         from_header(&metadata, DEADLINE_DEFAULT)
+    }
+
+    #[test]
+    fn digest_may_take_hours_but_not_for_ever() {
+        for (header, expected) in [
+            ("2H", Duration::from_millis(7_199_900)),
+            ("99999999H", DIGEST_DEADLINE_MAX),
+            ("soon", DEADLINE_DEFAULT),
+        ] {
+            let mut metadata = MetadataMap::new();
+            metadata.insert("grpc-timeout", header.parse().unwrap());
+            assert_eq!(of_digest(&metadata, DEADLINE_DEFAULT), expected);
+        }
     }
 
     #[test]

@@ -512,8 +512,12 @@ impl Admin for AdminService {
         &self,
         request: Request<pb::DigestRequest>,
     ) -> Result<Response<pb::DigestResponse>, Status> {
-        let ctx =
+        let (authorized, _) =
             self.authorize_keyspace(&request, Permission::Read, &request.get_ref().keyspace)?;
+        let ctx = (
+            authorized,
+            deadline::of_digest(request.metadata(), DEFAULT_TIMEOUT),
+        );
         let rows = self
             .digest_rows(&request.into_inner().keyspace, ctx)
             .await

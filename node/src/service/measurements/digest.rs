@@ -21,6 +21,7 @@ use super::{AdminCtx, AdminService, MeasuredKeyspace, unexpected_response};
 use crate::convert::ApiError;
 use crate::core_client::CoreCall;
 use crate::cores::RequestKind;
+use crate::limits::DEADLINE_MAX;
 
 impl AdminService {
     pub(in crate::service) async fn digest_rows(
@@ -59,7 +60,9 @@ impl AdminService {
         let mut total = ShardDigest::default();
 
         while !cursors.is_empty() {
-            target.timeout = deadline.saturating_duration_since(Instant::now());
+            target.timeout = deadline
+                .saturating_duration_since(Instant::now())
+                .min(DEADLINE_MAX);
             // A mirror keeps a generation only briefly, so each round selects the current one.
             let reads = match target.policy.mode {
                 Mode::Async | Mode::Snapshot => self.zone_digest_reads(target).await?,

@@ -306,7 +306,7 @@ impl<'a> Soak<'a> {
             );
 
             self.kv
-                .run(&format!("-k {name} digest --timeout 1m --wait 2m"))
+                .run(&format!("-k {name} digest --timeout 24h --wait 2m"))
                 .await?;
             self.judge(true, format!("all zones have the same data in {name}"));
         }
