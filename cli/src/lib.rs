@@ -43,7 +43,7 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 
 use crate::app::{App, ClientCache};
-use crate::args::{Cli, Command};
+use crate::args::{Cli, ClusterCommand, Command};
 use crate::exit::{CommandResult, CommandStatus, Failure};
 use crate::output_streams::OutputStreams;
 use crate::settings::ConnectionSettings;
@@ -61,9 +61,7 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
         Err(error) => return print_usage(&error),
     };
     let mut out = OutputStreams::standard(cli.global.json);
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .enable_all()
-        .build();
+    let runtime = runtime_for(&cli.command).enable_all().build();
     let outcome = match runtime {
         Ok(runtime) => {
             let outcome = runtime.block_on(run(cli, command_line, &mut out));
@@ -84,6 +82,16 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
         }
     };
     ExitCode::from(code)
+}
+
+/// An import runs on the thread of its connections, which would otherwise be woken for every record.
+fn runtime_for(command: &Command) -> tokio::runtime::Builder {
+    if matches!(command, Command::OnCluster(command) if matches!(**command, ClusterCommand::Import(_)))
+    {
+        tokio::runtime::Builder::new_current_thread()
+    } else {
+        tokio::runtime::Builder::new_multi_thread()
+    }
 }
 
 /// Prints a clap error and returns its exit code. Requests for help or the version succeed.

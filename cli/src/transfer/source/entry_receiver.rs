@@ -9,13 +9,15 @@ use tokio::sync::mpsc;
 
 use super::parsed_entry::{EntrySink, ParsedEntry};
 
-/// Maximum number of records that are read ahead of the import. Each may be as large as the
-/// largest value.
+/// Maximum number of records in the channel, and of those taken from it at once. Each may be as large
+/// as the largest value.
 const READ_AHEAD_RECORDS: usize = 64;
 
 /// Receives the entries of an import, each a record or a parse error.
 pub(in crate::transfer) struct EntryReceiver {
     entries: mpsc::Receiver<io::Result<ParsedEntry>>,
+    /// The next entries, last first. Taking them one at a time would wake the reading thread for each.
+    taken: Vec<io::Result<ParsedEntry>>,
     position: Arc<AtomicU64>,
 }
 
@@ -36,13 +38,23 @@ impl EntryReceiver {
                 drop(sender.blocking_send(Err(error)));
             }
         });
-        Self { entries, position }
+        Self {
+            entries,
+            taken: Vec::new(),
+            position,
+        }
     }
 
     /// Returns the next entry, or `None` at the end of the input. Cancel-safe: dropping the future
     /// loses no entry.
     pub(in crate::transfer) async fn next(&mut self) -> io::Result<Option<ParsedEntry>> {
-        self.entries.recv().await.transpose()
+        if self.taken.is_empty() {
+            self.entries
+                .recv_many(&mut self.taken, READ_AHEAD_RECORDS)
+                .await;
+            self.taken.reverse();
+        }
+        self.taken.pop().transpose()
     }
 
     /// Returns how much of the input has been read: bytes of a file, or keys of a Redis.

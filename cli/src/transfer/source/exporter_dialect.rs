@@ -101,9 +101,14 @@ const COMMON_FIELDS: [(&str, FieldRole); 23] = [
 /// Returns the meaning that a field with this name has whichever program wrote the file. Ignores
 /// case, `_`, `-` and spaces.
 pub(super) fn common_role(name: &str) -> Option<FieldRole> {
-    let mut normalized = name.trim().to_ascii_lowercase();
-    normalized.retain(|ch| !"_- ".contains(ch));
-    let known = COMMON_FIELDS.iter().find(|(name, _)| *name == normalized);
+    let letters = name
+        .trim()
+        .bytes()
+        .filter(|byte| !matches!(byte, b'_' | b'-' | b' '));
+    let normalized = letters.map(|byte| byte.to_ascii_lowercase());
+    let known = COMMON_FIELDS
+        .iter()
+        .find(|(name, _)| name.bytes().eq(normalized.clone()));
     known.map(|(_, role)| *role)
 }
 

@@ -9,8 +9,9 @@ use super::object::JsonObject;
 pub(super) fn plain_item(object: &JsonObject<'_>) -> Option<String> {
     match object.0.as_slice() {
         [(name, item)] if name == "Item" => plain_map(&JsonObject::parse(item.get()).ok()?),
-        [] => None,
-        _ => plain_map(object),
+        // Every record of every JSON file gets here, and a parse error is expensive.
+        [(_, first), ..] if first.get().starts_with('{') => plain_map(object),
+        _ => None,
     }
 }
 
