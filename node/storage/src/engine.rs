@@ -161,6 +161,8 @@ pub trait Engine: Read + Send + Sync + 'static {
 pub struct EngineStats {
     /// The bytes that compactions must still rewrite.
     pub compaction_debt_bytes: u64,
+    /// Whether compactions are so far behind that bulk writes should pause, before all writes stall.
+    pub is_compaction_behind: bool,
     /// The time for which writes have waited for flushes and compactions.
     pub write_stall_us: u64,
     /// The reads of a block that was cached.

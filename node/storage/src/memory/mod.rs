@@ -20,7 +20,7 @@ use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use bytes::Bytes;
 
-use crate::{Batch, Durability, Engine, Read, ScanCallback, StorageError, View};
+use crate::{Batch, Durability, Engine, EngineStats, Read, ScanCallback, StorageError, View};
 use simulated_disk::{DiskSnapshot, SimulatedDisk};
 
 /// An in-memory [`Engine`] that can inject crashes, torn writes, corruption and a full disk.
@@ -82,6 +82,11 @@ impl MemoryEngine {
     /// [`StorageError::DiskFull`] and has no effect.
     pub fn fill_disk(&self, full: bool) {
         self.write_disk().full = full;
+    }
+
+    /// Sets whether the engine reports that its compactions are behind.
+    pub fn set_compaction_behind(&self, is_behind: bool) {
+        self.write_disk().is_compaction_behind = is_behind;
     }
 
     /// Returns an independent copy of the engine, with the same synced and unsynced data and the
@@ -167,5 +172,12 @@ impl Engine for MemoryEngine {
 
     fn size_bytes(&self) -> Result<u64, StorageError> {
         self.read_disk().size_bytes()
+    }
+
+    fn stats(&self) -> Result<EngineStats, StorageError> {
+        Ok(EngineStats {
+            is_compaction_behind: self.read_disk().is_compaction_behind,
+            ..EngineStats::default()
+        })
     }
 }

@@ -32,6 +32,7 @@ pub(super) struct SimulatedDisk {
     size_bytes: u64,
     poisoned: bool,
     pub(super) full: bool,
+    pub(super) is_compaction_behind: bool,
     pub(super) fail_next_write: Option<StorageError>,
 }
 

@@ -35,7 +35,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use rocksdb::properties::{BLOCK_CACHE_USAGE, ESTIMATE_PENDING_COMPACTION_BYTES};
+use rocksdb::properties::{
+    BLOCK_CACHE_USAGE, ESTIMATE_PENDING_COMPACTION_BYTES, PropName, num_files_at_level,
+};
 use rocksdb::statistics::Ticker;
 use rocksdb::{
     Cache, ColumnFamily, DBWithThreadMode, ReadOptions, SingleThreaded, WriteBatch, WriteOptions,
@@ -274,26 +276,27 @@ impl SharedDb {
         Ok(total)
     }
 
+    fn int_property(&self, family: ColumnFamilyId, name: &PropName) -> Result<u64, StorageError> {
+        let value = self
+            .db
+            .property_int_value_cf(self.family_handle(family)?, name);
+        Ok(value
+            .map_err(|error| self.record_error(&error))?
+            .unwrap_or(0))
+    }
+
     fn stats(&self) -> Result<EngineStats, StorageError> {
-        let mut compaction_debt_bytes = 0;
+        let (mut compaction_debt_bytes, mut is_compaction_behind) = (0, false);
         for family in ColumnFamilyId::ALL {
-            let debt = self.db.property_int_value_cf(
-                self.family_handle(family)?,
-                ESTIMATE_PENDING_COMPACTION_BYTES,
-            );
-            compaction_debt_bytes += debt
-                .map_err(|error| self.record_error(&error))?
-                .unwrap_or(0);
+            compaction_debt_bytes +=
+                self.int_property(family, ESTIMATE_PENDING_COMPACTION_BYTES)?;
+            is_compaction_behind |=
+                self.int_property(family, &num_files_at_level(0))? >= options::L0_FILES_BEHIND;
         }
 
-        let cached = self.db.property_int_value_cf(
-            self.family_handle(ColumnFamilyId::State)?,
-            BLOCK_CACHE_USAGE,
-        );
         Ok(EngineStats {
-            cache_bytes: cached
-                .map_err(|error| self.record_error(&error))?
-                .unwrap_or(0),
+            cache_bytes: self.int_property(ColumnFamilyId::State, BLOCK_CACHE_USAGE)?,
+            is_compaction_behind,
             compaction_debt_bytes,
             write_stall_us: self.db_options.get_ticker_count(Ticker::StallMicros),
             cache_hits: self.db_options.get_ticker_count(Ticker::BlockCacheHit),

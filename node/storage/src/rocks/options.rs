@@ -216,6 +216,9 @@ pub(super) fn family_descriptors(
 /// compaction takes so long that the p99 latency of writes between zones rises by 50 %.
 const L0_COMPACTION_TRIGGER: i32 = 6;
 
+/// The number of level-0 files from which compactions count as behind. RocksDB stalls writes from 20.
+pub(super) const L0_FILES_BEHIND: u64 = 12;
+
 /// The length of the key prefix that identifies a record kind and a shard. In the log column
 /// family, the longer prefix `ACTOR_BYTES` also identifies an actor (the Raft group instance that
 /// issued a write) in that shard.

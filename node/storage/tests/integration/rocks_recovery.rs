@@ -205,3 +205,20 @@ fn opening_a_regular_file_returns_an_error() {
     fs::write(&file, "not a folder").unwrap();
     assert!(matches!(open(&file), Err(StorageError::Io { .. })));
 }
+
+#[test]
+fn uncompacted_tables_are_reported_before_writes_stall() {
+    let dir = TempDir::new().unwrap();
+    let options = RocksOptions {
+        compactions: false,
+        ..RocksOptions::default()
+    };
+
+    // Each restart flushes one table.
+    let tables = (0..20).find(|index| {
+        let engine = RocksEngine::open(dir.path(), &options).unwrap();
+        write(&engine, *index, Durability::Synced);
+        engine.stats().unwrap().is_compaction_behind
+    });
+    assert_eq!(tables, Some(12));
+}
