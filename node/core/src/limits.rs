@@ -294,6 +294,12 @@ pub const SNAPSHOT_WINDOW_PAGES: usize = 8;
 /// leaves most of a link's queue to other traffic.
 pub const SNAPSHOT_PAGES_IN_FLIGHT_MAX: usize = 16;
 
+/// The pause of a Raft snapshot, or of a mirror's full copy, after each write while compactions are behind.
+/// Pages arrive faster than they are compacted, and the engine would then stall all writes of the node.
+/// It is shorter than the time after which the sender closes an unused view.
+pub const SNAPSHOT_PAUSE_MS: u64 = 3_000;
+const _: () = assert!(SNAPSHOT_PAUSE_MS < VIEW_LINGER_MS_MAX);
+
 /// Maximum number of views (read-only storage snapshots) that a core keeps open for Raft snapshots
 /// and anti-entropy combined. An open view keeps old files on disk.
 pub const VIEWS_MAX: usize = 32;
@@ -574,6 +580,10 @@ pub const MIRROR_PAGE_VISITS: usize = 16_384;
 /// Maximum number of listed keys that are looked up for one mirror page. It is about a full page of
 /// small records, which were written recently and are therefore likely to be cached.
 pub const MIRROR_PAGE_LOOKUPS: usize = 8_192;
+
+/// Maximum number of generations whose lists of changes are merged for a mirror's other replica. Each
+/// costs a seek per page, so for more of them the shard is scanned.
+pub const MIRROR_LISTED_GENERATIONS_MAX: usize = 256;
 
 /// Maximum number of concurrent page fetches per core in a mirror zone. Together with the page
 /// size, this bounds their memory use.

@@ -102,3 +102,20 @@ fn shards_take_turns_when_there_are_more_than_fetch_at_once() {
     let shards: std::collections::BTreeSet<_> = first_fetches.map(|(_, shard, _)| shard).collect();
     assert_eq!(shards.len(), 12);
 }
+
+#[test]
+fn full_copy_slows_down_while_compactions_are_behind() {
+    for is_behind in [false, true] {
+        let mut fixture = Fixture::new(3, Mode::Snapshot, WanCluster::default_bounds());
+        fixture.run(Load::new(100, 100_000), 2);
+        fixture.cluster.wipe(2);
+        fixture.cluster.nodes[2]
+            .engine
+            .set_compaction_behind(is_behind);
+
+        fixture.run(Load::new(10, 100), 30);
+        assert_eq!(fixture.has_write(2, 199), !is_behind);
+        fixture.run(Load::new(10, 100), 60);
+        assert!(fixture.has_write(2, 500));
+    }
+}

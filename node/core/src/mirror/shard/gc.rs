@@ -23,12 +23,12 @@ impl MirrorShard {
     /// Deletes the records of a partly received snapshot that was abandoned, up to a limit per
     /// call. Returns the new shard state.
     pub(super) fn roll_back_partial(
-        &self,
+        &mut self,
         place: ShardPrefix,
         work: &mut WriteWorkspace<'_>,
     ) -> Result<Option<MirrorShardRecord>, Error> {
         let first = self.newest().map_or(0, |complete| complete.generation) + 1;
-        let changes = load_changes(work, place, (first, u64::MAX))?;
+        let changes = self.rollback.take(work, place, (first, u64::MAX))?;
         for (stored, generation, key) in &changes {
             work.delete(MirrorVersionKey::encode(place, key, *generation));
             work.delete(stored.clone());
@@ -47,7 +47,7 @@ impl MirrorShard {
     /// Tombstones that must be kept are listed as changes of generation 0, so that a later pass
     /// finds them once they can be dropped.
     pub(super) fn collect_garbage(
-        &self,
+        &mut self,
         place: ShardPrefix,
         work: &mut WriteWorkspace<'_>,
     ) -> Result<Option<MirrorShardRecord>, Error> {
@@ -67,11 +67,17 @@ impl MirrorShard {
             return Ok(Some(state));
         }
         let first = u64::from(self.keeps_tombstones);
-        let changes = load_changes(work, place, (first, floor))?;
-        for (stored, _, key) in &changes {
-            let removable = prune_versions(place, key, floor, work)?;
+        let changes = self.sweep.take(work, place, (first, floor))?;
+        for (stored, generation, key) in &changes {
             work.delete(stored.clone());
-            if let Some(newest) = removable {
+            // The first generation lists every key, and a lookup is much cheaper than a scan.
+            if self.first_generation == Some(*generation)
+                && is_version_needed(work, place, key, *generation)?
+            {
+                continue;
+            }
+
+            if let Some(newest) = prune_versions(place, key, floor, work)? {
                 if self.keeps_tombstones {
                     let kept = MirrorChangeKey::encode(place, 0, key);
                     work.put(kept, MirrorChangeKey::encode_record());
@@ -85,32 +91,6 @@ impl MirrorShard {
         }
         Ok(Some(state))
     }
-}
-
-/// An entry in the stored list of keys that a generation (mirrored snapshot) changed: the entry's
-/// storage key, the generation number and the user key.
-type ChangedKeyEntry = (Vec<u8>, u64, Vec<u8>);
-
-/// Lists the keys that the generations (stored snapshots) `first` to `last` changed, up to the
-/// limit for one cleanup step.
-fn load_changes(
-    read: &dyn Read,
-    place: ShardPrefix,
-    (first, last): (u64, u64),
-) -> Result<Vec<ChangedKeyEntry>, Error> {
-    let (from, to) = MirrorChangeKey::range(place, first, last);
-    let mut changes = Vec::new();
-    let mut outcome = Ok(());
-    read.scan(&from, &to, &mut |stored, _| {
-        outcome = MirrorChangeKey::decode(stored)
-            .map(|(generation, key)| changes.push((stored.to_vec(), generation, key.to_vec())));
-        if outcome.is_err() || changes.len() >= MIRROR_SWEEP_KEYS {
-            ControlFlow::Break(())
-        } else {
-            ControlFlow::Continue(())
-        }
-    })?;
-    outcome.map(|()| changes)
 }
 
 /// Deletes all versions of a key up to the generation (snapshot) number `floor`, except the newest.
@@ -138,6 +118,19 @@ fn prune_versions(
         work.delete(stored);
     }
     newest.unwrap_or(Ok(None))
+}
+
+fn is_version_needed(
+    read: &dyn Read,
+    place: ShardPrefix,
+    key: &[u8],
+    generation: u64,
+) -> Result<bool, Error> {
+    let stored = MirrorVersionKey::encode(place, key, generation);
+    let record = read.get_partial(&stored)?;
+    record.map_or(Ok(false), |record| {
+        affects_reads(key, &stored, &record.bytes)
+    })
 }
 
 /// Returns whether reads would give a different result without this record. Apart from live data,

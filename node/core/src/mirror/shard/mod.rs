@@ -13,6 +13,7 @@ mod gc;
 mod gc_delay;
 mod partner;
 mod partner_pages;
+mod sweep_cursor;
 mod write;
 
 use std::ops::ControlFlow;
@@ -22,6 +23,7 @@ use bytes::Bytes;
 pub(super) use fetch::PageSource;
 use gc_delay::GcDelay;
 use partner::PartnerState;
+use sweep_cursor::SweepCursor;
 
 use super::codec::{self, KeyedRecords as Page};
 use super::predecessor_reuse::{PredecessorCopy, RangeHashes};
@@ -34,6 +36,7 @@ use crate::api::transaction::TransactionId;
 use crate::catalog::mirror_placement::{has_mirror, mirror_replicas, zones_to_mirror};
 use crate::error::Error;
 use crate::ids::{KeyspaceId, ShardId};
+use crate::limits::SNAPSHOT_PAUSE_MS;
 use crate::node_context::NodeContext;
 use crate::replica::groups::Groups;
 use crate::store::keys::{
@@ -82,6 +85,10 @@ pub(super) struct MirrorShard {
     partner: PartnerState,
     /// In a zone with standby replicas, the delay with which old generations are dropped.
     gc_delay: Option<GcDelay>,
+    sweep: SweepCursor,
+    rollback: SweepCursor,
+    /// The generation that filled the empty shard, if this process received it. It has replaced nothing.
+    first_generation: Option<u64>,
     /// When this node noticed that the shard has moved to another node.
     moved_at: Option<Now>,
 }
@@ -311,6 +318,11 @@ impl Mirrors {
                 shard: *shard,
             };
             let page = mirror.page.take();
+            let is_copying = page.as_ref().is_some_and(|received| received.page.full);
+            if is_copying && node.engine.stats()?.is_compaction_behind {
+                mirror.retry_ns = node.now.after_ms(SNAPSHOT_PAUSE_MS);
+            }
+
             let found = node.catalog.keyspaces.get(keyspace);
             mirror.keeps_tombstones = found.is_some_and(|found| found.predecessor.is_some());
             let written = mirror.write_turn(place, page, work)?;

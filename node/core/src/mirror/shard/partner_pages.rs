@@ -4,6 +4,7 @@
 //! If both replicas have the requester's newest generation, a page contains the versions that later
 //! generations added. Garbage collection has removed none of those. Otherwise it contains all keys.
 
+use std::collections::BTreeMap;
 use std::ops::{ControlFlow, RangeInclusive};
 
 use bytes::Bytes;
@@ -13,11 +14,14 @@ use super::{MirrorShard, PageSource};
 use crate::api::internal_requests::{InternalResponse, MirrorPartnerFetch};
 use crate::api::mirror::MirrorPage;
 use crate::error::Error;
-use crate::limits::{MIRROR_PAGE_BYTES, MIRROR_PAGE_READ_BYTES_MAX, MIRROR_PAGE_VISITS};
+use crate::limits::{
+    MIRROR_LISTED_GENERATIONS_MAX, MIRROR_PAGE_BYTES, MIRROR_PAGE_LOOKUPS,
+    MIRROR_PAGE_READ_BYTES_MAX, MIRROR_PAGE_VISITS,
+};
 use crate::mirror::Mirrors;
 use crate::mirror::codec::{self, KeyedRecords};
 use crate::node_context::NodeContext;
-use crate::store::keys::{MirrorChangeKey, MirrorVersionKey, ShardPrefix};
+use crate::store::keys::{MirrorChangeKey, MirrorVersionKey, ShardPrefix, corruption_error};
 
 impl Mirrors {
     /// Serves the other replica's request for a page. Returns `MirrorWait` while this replica is
@@ -70,10 +74,10 @@ impl MirrorShard {
             shard: fetch.shard,
         };
         let generations = after + 1..=target.generation;
-        let (records, next) = if base.is_some() && !has_changes(read, place, &generations)? {
-            (KeyedRecords::new(), None)
-        } else {
-            newest_versions(read, place, &generations, &fetch.from)?
+        let listed = base.map(|_| changed_generations(read, place, &generations));
+        let (records, next) = match listed.transpose()?.flatten() {
+            Some(changed) => changed_versions(read, place, &changed, &fetch.from)?,
+            None => newest_versions(read, place, &generations, &fetch.from)?,
         };
         Ok(MirrorPage {
             source: target.source,
@@ -88,19 +92,85 @@ impl MirrorShard {
     }
 }
 
-/// Returns whether any of `generations` changed a key.
-fn has_changes(
+/// Returns those of `generations` that changed a key, unless they are too many. Their numbers have gaps.
+fn changed_generations(
     read: &dyn Read,
     place: ShardPrefix,
     generations: &RangeInclusive<u64>,
-) -> Result<bool, Error> {
-    let (from, to) = MirrorChangeKey::range(place, *generations.start(), *generations.end());
-    let mut found = false;
-    read.scan(&from, &to, &mut |_, _| {
-        found = true;
-        ControlFlow::Break(())
+) -> Result<Option<Vec<u64>>, Error> {
+    let (mut from, to) = MirrorChangeKey::range(place, *generations.start(), *generations.end());
+    let mut changed = Vec::new();
+    while changed.len() <= MIRROR_LISTED_GENERATIONS_MAX {
+        let mut found = None;
+        read.scan(&from, &to, &mut |stored, _| {
+            found = Some(MirrorChangeKey::decode(stored).map(|(generation, _)| generation));
+            ControlFlow::Break(())
+        })?;
+        let Some(generation) = found.transpose()? else {
+            return Ok(Some(changed));
+        };
+
+        changed.push(generation);
+        from = MirrorChangeKey::range(place, generation, generation).1;
+    }
+    Ok(None)
+}
+
+/// Like [`newest_versions`], but finds the keys in the lists of changes instead of scanning the shard.
+fn changed_versions(
+    read: &dyn Read,
+    place: ShardPrefix,
+    generations: &[u64],
+    from: &[u8],
+) -> Result<(KeyedRecords, Option<Bytes>), Error> {
+    // The page ends at the first key that any of the lists has no room for.
+    let share = MIRROR_PAGE_LOOKUPS / generations.len().max(1);
+    let (mut newest, mut next) = (BTreeMap::new(), None);
+    for &generation in generations {
+        let mut keys = changed_keys(read, place, generation, from, share + 1)?.into_iter();
+        newest.extend(keys.by_ref().take(share).map(|key| (key, generation)));
+        next = keys.chain(next).min();
+    }
+
+    let (mut records, mut bytes) = (KeyedRecords::new(), 0);
+    for (key, generation) in newest {
+        if next.as_ref().is_some_and(|next| key >= *next) {
+            break;
+        }
+        if bytes >= MIRROR_PAGE_BYTES {
+            return Ok((records, Some(key)));
+        }
+
+        let stored = MirrorVersionKey::encode(place, &key, generation);
+        let missing = || corruption_error(&stored, "the version of a changed key is missing");
+        let record = read.get(&stored)?.ok_or_else(missing)?;
+        bytes += key.len() + record.len();
+        records.push((key, record));
+    }
+    Ok((records, next))
+}
+
+/// Returns up to `limit` of the keys that `generation` changed, starting at the key `from`.
+fn changed_keys(
+    read: &dyn Read,
+    place: ShardPrefix,
+    generation: u64,
+    from: &[u8],
+    limit: usize,
+) -> Result<Vec<Bytes>, Error> {
+    let start = MirrorChangeKey::encode(place, generation, from);
+    let (_, end) = MirrorChangeKey::range(place, generation, generation);
+
+    let mut keys = Vec::new();
+    read.scan(&start, &end, &mut |stored, _| {
+        keys.push(MirrorChangeKey::decode(stored).map(|(_, key)| Bytes::copy_from_slice(key)));
+        if keys.len() < limit {
+            ControlFlow::Continue(())
+        } else {
+            ControlFlow::Break(())
+        }
     })?;
-    Ok(found)
+    keys.into_iter().collect()
 }
 
 /// Returns one page of the keys that have a version in `generations`, each with the newest such

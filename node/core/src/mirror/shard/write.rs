@@ -9,6 +9,7 @@ use bytes::Bytes;
 use meridian_causal::SiblingSet;
 use meridian_storage::TolerantRead;
 
+use super::sweep_cursor::SweepCursor;
 use super::{MirrorShard, ReceivedPage};
 use crate::api::mirror::MirrorPage;
 use crate::error::Error;
@@ -27,13 +28,19 @@ impl MirrorShard {
     /// abandoned snapshot, or garbage collection. Returns the resulting state, or `None` if there
     /// is nothing to write.
     pub(in crate::mirror) fn write_turn(
-        &self,
+        &mut self,
         place: ShardPrefix,
         page: Option<ReceivedPage>,
         work: &mut WriteWorkspace<'_>,
     ) -> Result<Option<MirrorShardRecord>, Error> {
         match page {
-            Some(page) => self.write_page(place, page, work),
+            Some(page) => {
+                self.rollback = SweepCursor::default();
+                if self.newest().is_none() {
+                    self.first_generation = self.pending_order().map(|order| order.generation);
+                }
+                self.write_page(place, page, work)
+            }
             None if self.has_stale_partial() => self.roll_back_partial(place, work),
             None => self.collect_garbage(place, work),
         }

@@ -1,6 +1,8 @@
 //! Unit tests of a mirrored shard and of a zone's coordinator, each in isolation. They check which
 //! data is visible after each storage write batch, and after a batch is lost.
 
+mod large_shards;
+
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
