@@ -108,6 +108,9 @@ impl Core {
             return;
         };
         let group = &mut replica.group;
+        if group.download.resume_if_due(now) {
+            self.groups.active.insert(id);
+        }
         if group.download.is_request_due(self.node.transfer_time())
             && !self.node.is_snapshot_paused(id)
         {

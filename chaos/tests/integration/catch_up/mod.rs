@@ -36,11 +36,13 @@ impl Load {
     }
 }
 
-/// Zones of one node each, 140 ms apart, with a keyspace of one shard that a client in the first writes.
+/// Zones of one node each, 140 ms apart, with a keyspace of one shard that one client writes.
 struct Fixture {
     cluster: WanCluster,
     keyspace: KeyspaceId,
     writes: u64,
+    /// The zone of the client.
+    client: usize,
 }
 
 fn key(number: u64) -> String {
@@ -68,6 +70,7 @@ impl Fixture {
             cluster,
             keyspace,
             writes: 0,
+            client: 0,
         }
     }
 
@@ -83,7 +86,7 @@ impl Fixture {
                     value.clone(),
                 );
                 write.expires_at_ms = load.ttl_ms.map(|ttl_ms| write.op_id.stamp_ms + ttl_ms);
-                self.cluster.submit(0, Request::from(write));
+                self.cluster.submit(self.client, Request::from(write));
                 self.writes += 1;
             }
             self.cluster.run(1);

@@ -1,5 +1,7 @@
 //! Tests that a replica of a `sync` shard catches up under load.
 
+use meridian_core::ids::ShardId;
+
 use super::*;
 
 const LOAD: Load = Load::new(100, 2_000);
@@ -142,4 +144,49 @@ fn snapshot_has_several_pages_in_flight_and_sends_each_once() {
     // The shard has each value twice: in its key, and in the history for watches.
     let sent = fixture.bytes_sent_to(LAST) - start;
     assert!(sent < 42_000_000, "{sent}");
+}
+
+#[test]
+fn snapshot_slows_down_while_compactions_are_behind_but_is_sent_once() {
+    let mut fixture = fixture(8 << 20);
+    fixture.run(Load::new(100, 100_000), 2);
+    fixture.cluster.run(3_000);
+    fixture.cluster.wipe(LAST);
+    fixture.cluster.nodes[LAST]
+        .engine
+        .set_compaction_behind(true);
+
+    let (start, load) = (fixture.bytes_sent_to(LAST), Load::new(10, 100));
+    fixture.run(load, 20);
+    assert_eq!(snapshots(&fixture), 0);
+
+    assert!(fixture.catches_up(LAST, load, 200));
+    assert_eq!(snapshots(&fixture), 1);
+    let sent = fixture.bytes_sent_to(LAST) - start;
+    assert!(sent < 48_000_000, "{sent}");
+}
+
+#[test]
+fn leader_follows_its_clients_only_after_it_has_sent_a_snapshot() {
+    let mut fixture = fixture(8 << 20);
+    let spec = KeyspaceSpec {
+        home: None,
+        ..KeyspaceSpec::SYNC
+    };
+    // Between close zones, the leader moves to the one that writes most.
+    fixture.cluster.script.delay_ms = |_, _| 1;
+    fixture.keyspace = spec.create(&mut fixture.cluster, "roaming").unwrap();
+    let leader = |fixture: &Fixture| fixture.cluster.leader(1, fixture.keyspace, ShardId(0));
+    fixture.run(Load::new(10, 20_000), 40);
+    assert_eq!(leader(&fixture), Some(0));
+
+    fixture.limit_links_to(LAST, 2_000_000);
+    fixture.cluster.wipe(LAST);
+    fixture.cluster.run(10_000);
+    fixture.client = 1;
+    fixture.run(Load::new(20, 100), 30);
+    assert_eq!((snapshots(&fixture), leader(&fixture)), (0, Some(0)));
+
+    fixture.run(Load::new(20, 100), 90);
+    assert_eq!((snapshots(&fixture), leader(&fixture)), (1, Some(1)));
 }

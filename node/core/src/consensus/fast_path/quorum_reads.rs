@@ -239,7 +239,7 @@ impl FastPathState {
 
         let elapsed_us = node.now.mono_ns.saturating_sub(sent.mono_ns) / 1_000;
         self.round_trips
-            .record_sample(from, elapsed_us, response.round_trips_us);
+            .record_sample(node.now, from, elapsed_us, response.round_trips_us);
         self.round_trips.retain(&view.log().conf().voters);
 
         if response.grants_lease {

@@ -74,7 +74,9 @@ impl Group {
             (assigned != self.replica && self.suits_request_load(assigned)).then_some(assigned)
         };
         rebalance.tick(look_up, |voter| {
-            self.is_responsive(voter) && self.is_eligible(voter.node())
+            self.is_responsive(voter)
+                && self.is_eligible(voter.node())
+                && !self.is_sending_snapshot()
         });
         self.transfer.rebalance = rebalance;
     }

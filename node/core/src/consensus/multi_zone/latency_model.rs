@@ -8,6 +8,10 @@ use meridian_causal::ZoneId;
 /// Minimum number of recent requests that a leadership transfer must speed up.
 const REQUESTS_MIN: u64 = 4;
 
+/// Replaces `REQUESTS_MIN` if the transfer slows other requests down. Smaller counts of equally busy
+/// zones often differ by a factor of two.
+const CONTESTED_REQUESTS_MIN: u64 = 32;
+
 /// Minimum percentage by which a request must become faster to count as a gain. Smaller differences
 /// may be measurement noise.
 const GAIN_PERCENT_MIN: u64 = 10;
@@ -65,6 +69,7 @@ impl LatencyModel {
 
     fn is_improvement(&self, current: ZoneId, candidate: ZoneId, counts: &RequestCounts) -> bool {
         let (mut faster, mut gain_us, mut loss_us) = (0, 0, 0);
+        let mut faster_min = REQUESTS_MIN;
         for ((zone, path), count) in counts
             .iter()
             .filter(|((zone, _), _)| self.zones.contains(zone))
@@ -74,10 +79,12 @@ impl LatencyModel {
             if after * 100 < before * (100 - GAIN_PERCENT_MIN) {
                 faster += count;
                 gain_us += count * (before - after);
+            } else if *count > 0 && before * 100 < after * (100 - GAIN_PERCENT_MIN) {
+                faster_min = CONTESTED_REQUESTS_MIN;
             }
             loss_us += count * after.saturating_sub(before);
         }
-        faster >= REQUESTS_MIN && gain_us > loss_us * GAIN_TO_LOSS_MIN
+        faster >= faster_min && gain_us > loss_us * GAIN_TO_LOSS_MIN
     }
 
     fn latency_us(&self, leader: ZoneId, client: ZoneId, path: RequestPath) -> u64 {
@@ -144,6 +151,16 @@ mod tests {
     fn requests_that_need_the_leader_attract_it_to_their_zone() {
         assert_eq!(better_leader(2, &[(3, LeaderCommit, 50)]), Some(3));
         assert_eq!(better_leader(2, &[(1, LeaderLease, 50)]), Some(1));
+    }
+
+    #[test]
+    fn few_requests_take_the_leader_only_from_a_zone_without_any() {
+        let leader =
+            |own, other| better_leader(1, &[(1, LeaderCommit, own), (2, LeaderCommit, other)]);
+        assert_eq!(
+            [leader(0, 9), leader(3, 9), leader(30, 90)],
+            [Some(2), None, Some(2)]
+        );
     }
 
     #[test]

@@ -127,12 +127,13 @@ impl Group {
             return;
         };
         multi_zone.write_load.decay(ticks);
+        let has_home = multi_zone.home.is_some();
         let preferred = self.multi_zone.as_ref().and_then(|multi_zone| {
             multi_zone
                 .write_load
                 .preferred_zone(own, multi_zone.home, ticks, || self.latency_model())
         });
-        let Some(zone) = preferred else {
+        let Some(zone) = preferred.filter(|_| has_home || !self.is_sending_snapshot()) else {
             return;
         };
         let candidate = self

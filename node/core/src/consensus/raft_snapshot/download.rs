@@ -31,6 +31,8 @@ pub(super) struct IncomingSnapshot {
     after: Bytes,
     attempts: u32,
     retry_at_ns: u64,
+    /// The end of a pause in which no pages are requested or written.
+    pub(super) paused_until_ns: Option<u64>,
     /// The records that were received and not yet written.
     pub(super) records: Vec<(Bytes, Bytes)>,
     /// Whether the staged pages belong to this snapshot.
@@ -79,6 +81,16 @@ impl SnapshotDownload {
         }
     }
 
+    /// Ends a pause that is over by `now`. Returns whether there was one.
+    pub(crate) fn resume_if_due(&mut self, now: Now) -> bool {
+        self.receiver.as_mut().is_some_and(|receiver| {
+            receiver
+                .paused_until_ns
+                .take_if(|until_ns| *until_ns <= now.mono_ns)
+                .is_some()
+        })
+    }
+
     /// Whether the last page request has timed out by `now`.
     pub(crate) fn is_request_due(&self, now: Now) -> bool {
         self.receiver
@@ -98,7 +110,8 @@ impl SnapshotDownload {
     ) -> Option<(NodeId, PeerMessage)> {
         let receiver = self.receiver.as_mut()?;
         let leader = ReplicaId(receiver.message.as_ref()?.from).node();
-        if now.mono_ns < receiver.retry_at_ns {
+        let is_paused = receiver.paused_until_ns.is_some() && !receiver.done;
+        if is_paused || now.mono_ns < receiver.retry_at_ns {
             return None;
         }
         if receiver.attempts >= PAGE_ATTEMPTS_MAX && !receiver.done {
@@ -156,7 +169,10 @@ impl SnapshotDownload {
     pub(crate) fn has_pages(&self) -> bool {
         let has_staged = !self.staged.is_empty();
         self.receiver.as_ref().map_or(has_staged, |receiver| {
-            receiver.done || !receiver.records.is_empty() || (receiver.is_erased && has_staged)
+            receiver.paused_until_ns.is_none()
+                && (receiver.done
+                    || !receiver.records.is_empty()
+                    || (receiver.is_erased && has_staged))
         })
     }
 

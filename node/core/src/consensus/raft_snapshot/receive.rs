@@ -29,6 +29,7 @@ use crate::consensus::witness::is_parked;
 use crate::consensus::{Group, StateMachine, ignore_raft_error};
 use crate::error::Error;
 use crate::ids::{GroupId, NodeId, ReplicaId};
+use crate::limits::SNAPSHOT_PAUSE_MS;
 use crate::node_context::NodeContext;
 use crate::store::keys;
 use crate::store::write_workspace::WriteWorkspace;
@@ -72,6 +73,13 @@ impl Group {
         for id in waiting {
             self.raft.report_snapshot(id, SnapshotStatus::Failure);
         }
+    }
+
+    /// Whether a follower is receiving a snapshot, which another leader would have to send from the start.
+    pub(in crate::consensus) fn is_sending_snapshot(&self) -> bool {
+        self.raft.raft.prs().iter().any(|(id, progress)| {
+            progress.state == ProgressState::Snapshot && !is_parked(self.view(), ReplicaId(*id))
+        })
     }
 
     /// Reports to Raft that `replica` could not receive the snapshot.
@@ -145,6 +153,9 @@ impl Group {
         }
         let records = std::mem::take(&mut receiver.records);
         check_keys(id, &records)?;
+        if node.engine.stats()?.is_compaction_behind {
+            receiver.paused_until_ns = Some(node.now.after_ms(SNAPSHOT_PAUSE_MS));
+        }
 
         if !receiver.is_erased {
             let keeps_state = is_complete
