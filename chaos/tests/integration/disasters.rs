@@ -1,8 +1,8 @@
 //! Simulator tests for the recovery from the loss of most zones, and for two zones with a witness.
 
 use meridian_chaos::sim::injected_bugs::InjectedBug;
-use meridian_chaos::sim::run::{RunReport, run};
-use meridian_chaos::sim::scenario::{RunOptions, ScenarioKind, ScenarioToggle, Topology};
+use meridian_chaos::sim::run::{RunReport, run, run_scenario};
+use meridian_chaos::sim::scenario::{RunOptions, Scenario, ScenarioKind, ScenarioToggle, Topology};
 use meridian_chaos::sim::trace::TraceWriter;
 use meridian_core::catalog::Mode;
 
@@ -140,8 +140,6 @@ fn one_of_two_data_replicas_is_repaired_instead_of_discarded() {
     assert!(report.stats.values_repaired > 0);
 }
 
-/// Most damage is repaired in place. The test searches for a run in which it is not, because any change to
-/// the core shifts the schedule of a single seed.
 #[test]
 fn damage_without_another_copy_causes_a_rebuild() {
     let options = |seed| RunOptions {
@@ -153,16 +151,23 @@ fn damage_without_another_copy_causes_a_rebuild() {
         injected_bugs: meridian_core::config::InjectedBugs::default(),
         ..RunOptions::plain(seed, 30, Mode::Sync)
     };
-    let has_rebuilds = |options: &RunOptions| {
-        let deaths = meridian_chaos::sim::scenario::Scenario::draw(options).deaths;
-        deaths.is_some_and(|deaths| deaths.with_rebuilds)
+    let without_copies = |options: RunOptions| {
+        let mut scenario = Scenario::draw(&options);
+        let deaths = scenario
+            .deaths
+            .as_mut()
+            .filter(|deaths| deaths.with_rebuilds)?;
+        deaths.withholds_copies = true;
+        Some(run_scenario(options, scenario, TraceWriter::default()))
     };
 
-    let has_rebuilt = (1..=200).map(options).filter(has_rebuilds).any(|options| {
-        let report = run(options, TraceWriter::default());
-        assert_eq!(report.failure_line(), None);
-        report.stats.rebuilds > 0
-    });
+    let has_rebuilt = (1..=30)
+        .map(options)
+        .filter_map(without_copies)
+        .any(|report| {
+            assert_eq!(report.failure_line(), None);
+            report.stats.rebuilds > 0
+        });
     assert!(has_rebuilt);
 }
 

@@ -240,6 +240,7 @@ impl Scenario {
                 && streams
                     .stream("scenario.rebuilds", 0)
                     .chance(REBUILDS_SHARE),
+            withholds_copies: false,
         });
         let changes_members = with_member_changes || deaths.is_some();
         let mut bounds = draw_bounds(&mut streams.stream("scenario.bounds", 0));

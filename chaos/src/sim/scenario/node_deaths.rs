@@ -19,6 +19,9 @@ pub struct NodeDeaths {
     /// Whether values are damaged permanently, so that nodes are rebuilt. No other disk or node is then
     /// lost for good.
     pub with_rebuilds: bool,
+    /// Whether a replica beside a witness finds no copy of its damaged values, as if the other replica
+    /// had overwritten them. That rarely happens by chance.
+    pub withholds_copies: bool,
 }
 
 /// Decides whether nodes die. If so, returns the downtime after which they are marked, and a topology

@@ -13,7 +13,9 @@ use meridian_core::api::request::Request;
 use meridian_core::catalog::Catalog;
 use meridian_core::scrub::checksums::verify_slice;
 use meridian_core::scrub::comparison::{PageComparison, ReplicaSide, read_page};
-use meridian_core::scrub::rebuild_policy::{NodeReport, NodeReports, RebuildCause, check_rebuild};
+use meridian_core::scrub::rebuild_policy::{
+    NodeReport, NodeReports, RebuildCause, RebuildObstacle, check_rebuild,
+};
 use meridian_core::scrub::value_repair::{first_damaged_value, read_value, value_sources};
 use meridian_storage::{Engine as _, Read as _};
 use rand::rngs::SmallRng;
@@ -226,7 +228,14 @@ impl World {
             self.scrub.obstacle = obstacle.to_string();
             let scrub = self.scrub.nodes.entry(node).or_default();
             scrub.blocked_steps += 1;
-            if obstacle.calls_for_value_repair(scrub.blocked_steps >= VALUE_REPAIR_STEPS) {
+            let is_withheld = matches!(obstacle, RebuildObstacle::SingleSource(_))
+                && self
+                    .scenario
+                    .deaths
+                    .is_some_and(|plan| plan.withholds_copies);
+            if !is_withheld
+                && obstacle.calls_for_value_repair(scrub.blocked_steps >= VALUE_REPAIR_STEPS)
+            {
                 self.stats.values_repaired += self.repair_values(node, &catalog).unwrap_or(0);
             }
             return;
