@@ -426,6 +426,10 @@ pub const VIEW_MS_MAX: u64 = 30_000;
 /// shards) opens. After that, the view is abandoned.
 pub const VIEW_BARRIER_MS_MAX: u64 = 50;
 
+/// Time for which a core allows views [`MULTI_ZONE_BARRIER_MS_MAX`] after a confirmation has arrived too late.
+/// On busy nodes, no view, backup or mirror's cut could open otherwise.
+pub const VIEW_BARRIER_EXTENSION_MS: u64 = 30_000;
+
 /// Maximum size of a lease name. The name prefixes the index entry of every key that is attached to
 /// the lease.
 pub const LEASE_NAME_BYTES_MAX: usize = 1024;

@@ -59,6 +59,8 @@ pub(crate) struct ViewTable {
     /// The reads that wait for prepared transactions to commit or abort. They include both
     /// linearizable reads and reads from a snapshot view.
     blocked: BTreeMap<RequestId, BlockedRead>,
+    /// The time until which views may delay responses for longer, because the zone is slow.
+    extended_until_ns: u64,
 }
 
 impl ViewTable {

@@ -20,7 +20,7 @@ use crate::error::Error;
 use crate::ids::{GroupId, NodeId, ShardId};
 use crate::limits::{
     BARRIER_ROUND_TRIPS, CUT_RESUME_MS, MULTI_ZONE_BARRIER_MS_MAX, READ_VIEWS_MAX,
-    VIEW_BARRIER_MS_MAX, VIEW_MS_MAX,
+    VIEW_BARRIER_EXTENSION_MS, VIEW_BARRIER_MS_MAX, VIEW_MS_MAX,
 };
 use crate::node_context::NodeContext;
 use crate::replica::groups::Groups;
@@ -269,6 +269,8 @@ impl ViewTable {
             }
             let hold_ms = if group_id.spans_zones() || is_from_mirror {
                 MULTI_ZONE_BARRIER_MS_MAX.max(BARRIER_ROUND_TRIPS * node.round_trip_ms(keyspace))
+            } else if now.mono_ns < self.extended_until_ns {
+                MULTI_ZONE_BARRIER_MS_MAX
             } else {
                 VIEW_BARRIER_MS_MAX
             };
@@ -288,7 +290,7 @@ impl ViewTable {
     /// index to prove that this replica has led the group since then.
     pub(crate) fn handle_confirm(
         &mut self,
-        _: &NodeContext,
+        node: &NodeContext,
         tracker: &mut RequestTracker,
         groups: &mut Groups,
         routed: &RoutedRequest,
@@ -316,6 +318,10 @@ impl ViewTable {
         // coordinator received.
         let is_same = |(index, pinned)| pinned == term && Some(index) == expected_index;
         if !pinned.is_some_and(is_same) || !replica.group.is_leader() {
+            // Unlike a hold that merely expires, this shows that the coordinator is alive but slow.
+            if replica.group.is_leader() {
+                self.extended_until_ns = node.now.after_ms(VIEW_BARRIER_EXTENSION_MS);
+            }
             self.pinned.remove(&id);
             tracker.respond(routed.origin, Err(Error::ViewLost));
             return;

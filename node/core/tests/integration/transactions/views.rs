@@ -101,6 +101,31 @@ fn view_barrier_is_released_quickly_after_the_coordinator_crashes() {
 }
 
 #[test]
+fn view_opens_although_every_confirmation_takes_longer_than_the_usual_barrier() {
+    let mut world = TransactionCluster::new();
+    world.script.delay_if = Some(|_, Envelope { message, .. }| {
+        matches!(
+            internal_request(message),
+            Some(InternalRequest::ViewConfirm { .. })
+        )
+    });
+
+    let opening = world.open_view(world.leader(0));
+    assert!(!world.intercepted.is_empty());
+    for _ in 0..4 {
+        world.run(4 * TICK_MS);
+        world.release(|_| true);
+        world.deliver_all();
+    }
+
+    let opened = world.take_response(opening);
+    assert!(
+        matches!(opened, Some(Ok(Response::ViewOpened(_)))),
+        "{opened:?}"
+    );
+}
+
+#[test]
 fn concurrent_views_agree_on_the_order_of_two_writes() {
     let mut world = TransactionCluster::new();
     world.script.delay_if = Some(is_pin);
