@@ -37,6 +37,7 @@ use crate::reads::levels::MultiZoneReads;
 use crate::replica::Replica;
 use crate::replica::groups::Groups;
 use crate::replication::send_batching::SendBatcher;
+use crate::replication::work_share::WorkShare;
 use crate::replication::{InboundMessage, ReplicationContext, Replicator};
 use crate::store::record_cache::RecordCache;
 use crate::time::Now;
@@ -77,6 +78,8 @@ pub struct Core {
     pub(crate) cleanup_budget: usize,
     /// The disk space that each group may use in this tick for members and zones that are behind.
     pub(crate) catch_up_bytes: u64,
+    /// The work that each anti-entropy round may do at a time in this tick.
+    pub(crate) anti_entropy_share: WorkShare,
     /// The storage key ranges of Raft groups that were removed from this node. The next batch of
     /// disk writes deletes them.
     pub(crate) ranges_to_delete: Vec<(Vec<u8>, Vec<u8>)>,
@@ -135,6 +138,7 @@ impl Core {
             record_cache,
             groups_in_turn: Vec::new(),
             cleanup_budget: 0,
+            anti_entropy_share: WorkShare::default(),
             catch_up_bytes: 0,
             snapshots: SnapshotSenders::default(),
             ranges_to_delete: Vec::new(),
@@ -473,6 +477,7 @@ impl Core {
             views_left: 0,
             cleanup_budget: self.cleanup_budget,
             catch_up_bytes: self.catch_up_bytes,
+            anti_entropy_share: self.anti_entropy_share,
         };
         action(
             &mut replica.replication,

@@ -272,6 +272,13 @@ pub const ANTI_ENTROPY_QUEUE_RECORDS: usize = ANTI_ENTROPY_FETCH_RANGES * ANTI_E
 /// that large values use.
 pub const ANTI_ENTROPY_BYTES_PER_RECORD: usize = 4 << 10;
 
+/// Number of anti-entropy rounds per core that get full pages and windows. More rounds divide that total.
+pub const ANTI_ENTROPY_FULL_SHARES: usize = 3;
+
+/// Number of rounds from which their pages and windows stop shrinking, because smaller log entries would
+/// cost more than their records.
+pub const ANTI_ENTROPY_SHARES_MAX: usize = 48;
+
 /// Maximum number of range hashes in one anti-entropy message.
 pub const ANTI_ENTROPY_RANGES_MAX: usize = 64;
 
@@ -460,6 +467,10 @@ pub const LEASED_KEYS_DELETED_MAX: usize = 512;
 /// Maximum bytes of lease records in one page that an altered keyspace hands over to the keyspace
 /// that replaces it. Together with the page's op ids, they fit in one log entry.
 pub const HANDOVER_LEASE_BYTES_MAX: usize = 512 << 10;
+
+/// Maximum number of op ids that are scanned for one page of the handover. Every new group of every zone
+/// polls at once, so a page must take only a few milliseconds.
+pub const HANDOVER_OP_IDS_MAX: usize = 8_192;
 
 /// The bytes of op id records at which a page of the handover is full. A page must cross a slow link
 /// before the deadline of its request.

@@ -25,6 +25,7 @@ impl Core {
         let awake: Vec<GroupId> = awake.map(|(id, _)| *id).collect();
         self.cleanup_budget = CLEANUP_PER_TICK;
         self.catch_up_bytes = catch_up_space::bytes_per_group(&self.groups, &self.node);
+        self.anti_entropy_share = self.groups.anti_entropy_share();
         let limited = self
             .groups
             .groups()

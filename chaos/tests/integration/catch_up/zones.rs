@@ -1,5 +1,7 @@
 //! Tests that a zone of an `async` keyspace catches up under load.
 
+use meridian_core::api::peer_message::{PeerMessage, ReplicationMessage};
+
 use super::*;
 
 fn rounds(fixture: &Fixture) -> usize {
@@ -67,6 +69,30 @@ fn anti_entropy_sends_only_the_keys_that_differ() {
     assert_eq!((received_changes(&mut fixture), rounds(&fixture)), (200, 1));
     let sent = traffic(&fixture) - before;
     assert!(sent < 500_000, "{sent}");
+}
+
+#[test]
+fn request_for_anti_entropy_is_ignored_only_right_after_a_round() {
+    let mut fixture = with_scattered_changes(InjectedBugs::default());
+    fixture.cluster.intercepted.clear();
+    fixture.cluster.intercept(|envelope| {
+        matches!(&envelope.message, PeerMessage::Replication { body, .. } if *body == ReplicationMessage::NeedsAntiEntropy)
+    });
+    fixture.cluster.run(3_000);
+    let request = fixture.cluster.intercepted.pop().unwrap();
+
+    fixture.cluster.deliver(request.clone());
+    assert!((0..100).any(|_| {
+        fixture.cluster.run(50);
+        fixture.count_notices(|notice| matches!(notice, OperatorNotice::AntiEntropyFinished { .. }))
+            > 0
+    }));
+
+    for expected in [1, 2] {
+        fixture.cluster.deliver(request.clone());
+        fixture.cluster.run(3_000);
+        assert_eq!(rounds(&fixture), expected);
+    }
 }
 
 #[test]

@@ -8,6 +8,7 @@ use super::Replica;
 use crate::consensus::Group;
 use crate::ids::GroupId;
 use crate::limits::MERGE_TURN_BYTES;
+use crate::replication::work_share::WorkShare;
 
 /// All replicas on this core, by group id.
 #[derive(Default)]
@@ -90,6 +91,17 @@ impl Groups {
             .active_groups()
             .filter(|group| !group.merges.is_empty());
         MERGE_TURN_BYTES / merging.count().max(1)
+    }
+
+    /// Returns the share of each anti-entropy round that this core applies or serves.
+    pub(crate) fn anti_entropy_share(&self) -> WorkShare {
+        let shards = self.groups().filter_map(Group::shard);
+        let applied = shards.filter(|shard| shard.meta().anti_entropy.is_some());
+        let served = self
+            .all
+            .values()
+            .map(|replica| replica.replication.open_view_count());
+        WorkShare::among(applied.count().max(served.sum()))
     }
 
     /// Returns the groups that may have work for the next turn (iteration of the core's event

@@ -15,6 +15,7 @@ use crate::catalog::Catalog;
 use crate::catalog::shard_split::KeyFilter;
 use crate::config::CoreConfig;
 use crate::ids::{GroupId, NodeId, ReplicationEndpoint};
+use crate::replication::work_share::WorkShare;
 use crate::time::Now;
 use crate::time::op_id_clock::OpIdClockReading;
 
@@ -42,6 +43,7 @@ pub(crate) struct ReplicationContext<'a> {
     pub(crate) cleanup_budget: usize,
     /// The disk space by which the outbox may exceed its limit.
     pub(crate) catch_up_bytes: u64,
+    pub(crate) anti_entropy_share: WorkShare,
     /// The core's outputs, to which messages are added.
     pub(crate) out: &'a mut Outputs,
 }

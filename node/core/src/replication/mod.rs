@@ -48,6 +48,7 @@ pub(crate) mod send_batching;
 mod sender;
 mod split_peers;
 mod successor_seeding;
+pub(crate) mod work_share;
 
 use std::collections::BTreeMap;
 

@@ -486,7 +486,9 @@ impl EffectReceiver {
         for incarnation in ahead {
             let position = received.get(incarnation);
             let entry = stalled.entry(incarnation).or_insert((position, now));
-            if entry.0 != position {
+            // Writes that wait for their merge have arrived. Relaying them would only add load.
+            let is_merging = self.proposed.get(&incarnation) > Some(&position);
+            if entry.0 != position || is_merging {
                 *entry = (position, now);
             }
         }

@@ -45,8 +45,8 @@ pub(super) struct SeedingProgress {
     /// of that snapshot.
     seed_vector: Option<VersionVector>,
     waiting_since: Option<Now>,
-    /// Whether the group gave up copying from its zone's mirror, because the mirror offered no
-    /// snapshot in time.
+    /// Whether the group gave up copying from its zone's mirror, because it did not have the
+    /// mirror's current snapshot in time. Every long copy ends this way.
     is_mirror_skipped: bool,
     /// Whether the op ids (idempotency keys) have been copied from one of the groups that this
     /// group replaces.
@@ -56,9 +56,9 @@ pub(super) struct SeedingProgress {
 impl SeedingProgress {
     /// Returns whether anti-entropy must fetch all of the peer's op ids (idempotency keys), rather
     /// than only those of missing writes. This is the case after seeding from a mirror, which has
-    /// only some of them.
+    /// only some of them. A mirror that was skipped may have supplied an earlier snapshot.
     pub(super) const fn needs_all_op_ids(&self) -> bool {
-        self.seed_vector.is_some() && !self.has_op_ids
+        (self.seed_vector.is_some() || self.is_mirror_skipped) && !self.has_op_ids
     }
 
     /// Returns the version vector of the mirror snapshot that this group has copied completely, if
@@ -143,7 +143,7 @@ impl SeedingProgress {
     /// arrive without an additional anti-entropy round because this group is not seeded from a
     /// mirror.
     pub(super) fn has_old_op_ids(&self, group: &Group, catalog: &Catalog) -> bool {
-        seed_mirror(catalog, group.id).is_none() || self.is_mirror_skipped || self.has_op_ids
+        seed_mirror(catalog, group.id).is_none() || self.has_op_ids
     }
 
     /// Records that an anti-entropy round with `side` has completed.

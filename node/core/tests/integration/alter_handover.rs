@@ -14,9 +14,7 @@ use meridian_core::api::transaction::{Transaction, TransactionAction};
 use meridian_core::api::write::WriteIntent;
 use meridian_core::catalog::{KeyspaceReplacement, Mode, Policy, PolicyChange};
 use meridian_core::ids::{KeyspaceId, ShardId};
-use meridian_core::limits::{
-    ANTI_ENTROPY_OP_IDS_MAX, HANDOVER_LEASE_BYTES_MAX, LEASE_NAME_BYTES_MAX,
-};
+use meridian_core::limits::{HANDOVER_LEASE_BYTES_MAX, HANDOVER_OP_IDS_MAX, LEASE_NAME_BYTES_MAX};
 use meridian_core::store::keys::{ShardMetaKey, ShardPrefix};
 use meridian_core::{Error, Input};
 
@@ -272,13 +270,13 @@ fn handover_transfers_all_op_ids_and_leases_across_several_pages() {
     // The successor's first anti-entropy round copies the op ids that exist by then, so these
     // commit after it.
     world.run_until(|world| world.alter_state().is_some_and(|alter| alter.sealing > 0));
-    let op_ids = (0..=ANTI_ENTROPY_OP_IDS_MAX).map(|id| world.op_id(id.try_into().unwrap()));
+    let op_ids = (0..=HANDOVER_OP_IDS_MAX).map(|id| world.op_id(id.try_into().unwrap()));
     let op_ids: Vec<OpId> = op_ids.collect();
     for op_id in &op_ids {
         assert_eq!(world.transact(0, *op_id, &["k"], "v"), Ok(false));
     }
     world.finish_alter();
-    for op_id in op_ids.iter().step_by(ANTI_ENTROPY_OP_IDS_MAX / 16) {
+    for op_id in op_ids.iter().step_by(HANDOVER_OP_IDS_MAX / 16) {
         assert_eq!(world.transact(0, *op_id, &["k"], "v"), Ok(true));
     }
     for lease in &leases {

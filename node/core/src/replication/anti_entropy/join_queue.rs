@@ -18,6 +18,7 @@ use crate::limits::{
     ANTI_ENTROPY_BYTES_PER_RECORD, ANTI_ENTROPY_QUEUE_RECORDS, ANTI_ENTROPY_WINDOW_RECORDS,
 };
 use crate::log::command::Op;
+use crate::replication::work_share::WorkShare;
 
 /// The operations of one round that have not been applied yet. Costs are measured in records.
 #[derive(Default)]
@@ -26,6 +27,7 @@ pub(super) struct JoinQueue {
     queued: VecDeque<(Op, usize)>,
     /// The costs of the operations that have been proposed and not applied, oldest first.
     proposed: VecDeque<usize>,
+    pub(super) share: WorkShare,
 }
 
 impl JoinQueue {
@@ -36,7 +38,7 @@ impl JoinQueue {
             to: end,
             states,
         } = fetched;
-        let mut slices = slices(&states).peekable();
+        let mut slices = slices(&states, self.window()).peekable();
         while let Some(slice) = slices.next() {
             let next_key = slices.peek().and_then(|next| next.first());
             let to = next_key.map_or(&end, |(key, _)| key).clone();
@@ -58,7 +60,7 @@ impl JoinQueue {
         floor_ms: u64,
         operations: &[(Bytes, Bytes)],
     ) {
-        let mut slices = slices(operations).peekable();
+        let mut slices = slices(operations, self.window()).peekable();
         while let Some(slice) = slices.next() {
             let op = Op::AntiEntropyOpIds {
                 snapshot: snapshot.clone(),
@@ -74,6 +76,10 @@ impl JoinQueue {
         self.push(Op::AntiEntropyEnd { snapshot }, 0);
     }
 
+    fn window(&self) -> usize {
+        self.share.of(ANTI_ENTROPY_WINDOW_RECORDS)
+    }
+
     fn push(&mut self, op: Op, records: usize) {
         let cost = records.max(op.encoded_bytes() / ANTI_ENTROPY_BYTES_PER_RECORD);
         self.queued.push_back((op, cost));
@@ -82,7 +88,7 @@ impl JoinQueue {
     /// Removes and returns the next operation, if it may be proposed now. The caller must propose
     /// it.
     pub(super) fn pop_ready(&mut self) -> Option<Op> {
-        if self.proposed.iter().sum::<usize>() >= ANTI_ENTROPY_WINDOW_RECORDS {
+        if self.proposed.iter().sum::<usize>() >= self.window() {
             return None;
         }
         let (op, cost) = self.queued.pop_front()?;
@@ -105,9 +111,9 @@ impl JoinQueue {
 
 /// Cuts a page into the parts that become one operation each. An empty page is one empty part,
 /// because an empty range must be joined too.
-fn slices(page: &[(Bytes, Bytes)]) -> impl Iterator<Item = &[(Bytes, Bytes)]> {
+fn slices(page: &[(Bytes, Bytes)], records: usize) -> impl Iterator<Item = &[(Bytes, Bytes)]> {
     let empty = page.is_empty().then_some(page);
-    page.chunks(ANTI_ENTROPY_WINDOW_RECORDS).chain(empty)
+    page.chunks(records).chain(empty)
 }
 
 #[cfg(test)]

@@ -18,6 +18,7 @@ use crate::limits::{
 use crate::replication::ReplicationContext;
 use crate::replication::quarantine::can_send_own_writes;
 use crate::replication::sender::{AntiEntropyView, EffectSender};
+use crate::replication::work_share::WorkShare;
 use crate::shard::replication::{anti_entropy, key_comparison};
 use crate::time::Now;
 
@@ -27,13 +28,14 @@ impl AntiEntropyView {
         group: GroupId,
         session: u64,
         from: Bytes,
+        share: WorkShare,
     ) -> Result<ReplicationMessage, Error> {
         let page = anti_entropy::range_hashes(
             &*self.view,
             group,
             self.filter,
             &from,
-            ANTI_ENTROPY_RANGES_MAX,
+            share.of(ANTI_ENTROPY_RANGES_MAX),
             ANTI_ENTROPY_RANGE_KEYS,
         )?;
         if self.unhashed_from.as_ref() == Some(&from) {
@@ -54,9 +56,10 @@ impl AntiEntropyView {
         group: GroupId,
         session: u64,
         ranges: &[RangeKeyHashes],
+        share: WorkShare,
         omits_last: BugSwitch,
     ) -> Result<ReplicationMessage, Error> {
-        let limit = ANTI_ENTROPY_DIFFERENCES_MAX;
+        let limit = share.of(ANTI_ENTROPY_DIFFERENCES_MAX);
         let mut found =
             key_comparison::find_differences(&*self.view, group, self.filter, ranges, limit)?;
         found.ranges.pop_if(|_| omits_last.is_on());
@@ -83,19 +86,20 @@ impl EffectSender {
         body: ReplicationMessage,
         context: &mut ReplicationContext<'_>,
     ) {
+        let share = context.anti_entropy_share;
         let response = match body {
             ReplicationMessage::AntiEntropyOpen { session } => {
                 self.open_view(proposer, side, session, context)
             }
             ReplicationMessage::AntiEntropyHashes { session, from } => {
                 self.with_view(proposer.id(), session, context.now, |group, view| {
-                    view.range_hashes(group, session, from)
+                    view.range_hashes(group, session, from, share)
                 })
             }
             ReplicationMessage::AntiEntropyCompareKeys { session, ranges } => {
                 let omits_last = context.config.injected_bugs.omit_last_difference;
                 self.with_view(proposer.id(), session, context.now, |group, view| {
-                    view.differences(group, session, &ranges, omits_last)
+                    view.differences(group, session, &ranges, share, omits_last)
                 })
             }
             ReplicationMessage::AntiEntropyFetch { session, from, to } => {
@@ -121,7 +125,8 @@ impl EffectSender {
                 from,
                 received,
             } => self.with_view(proposer.id(), session, context.now, |group, view| {
-                let (request, limit) = ((from.as_ref(), &received), ANTI_ENTROPY_OP_IDS_MAX);
+                let request = (from.as_ref(), &received);
+                let limit = share.of(ANTI_ENTROPY_OP_IDS_MAX);
                 let page = anti_entropy::read_op_ids(&*view.view, group, request, limit)?;
                 view.is_finished |= page.next.is_empty();
                 Ok(ReplicationMessage::AntiEntropyOpIds {

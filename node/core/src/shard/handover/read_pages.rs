@@ -13,7 +13,7 @@ use crate::api::alter_handover::{
 use crate::catalog::feature_level::FeatureLevel;
 use crate::catalog::lease_transfer::LeaseTransfer;
 use crate::error::Error;
-use crate::limits::{ANTI_ENTROPY_OP_IDS_MAX, HANDOVER_LEASE_BYTES_MAX, HANDOVER_OP_ID_BYTES_MAX};
+use crate::limits::{HANDOVER_LEASE_BYTES_MAX, HANDOVER_OP_ID_BYTES_MAX, HANDOVER_OP_IDS_MAX};
 use crate::shard::replication::anti_entropy;
 use crate::shard::transactions::commit;
 use crate::shard::{leases, load_meta};
@@ -45,7 +45,7 @@ pub(crate) fn read_page(read: &dyn Read, request: &HandoverRequest) -> Result<Ha
         source,
         &from.operations,
         &is_wanted,
-        ANTI_ENTROPY_OP_IDS_MAX,
+        HANDOVER_OP_IDS_MAX,
         HANDOVER_OP_ID_BYTES_MAX,
     )?;
     let has_backlog = !op_ids.next.is_empty();

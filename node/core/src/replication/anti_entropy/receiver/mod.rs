@@ -29,6 +29,7 @@ use crate::catalog::{Catalog, GroupRecord};
 use crate::consensus::{Group, Proposer};
 use crate::error::Error;
 use crate::ids::{GroupId, ReplicationEndpoint};
+use crate::limits::VIEW_LINGER_MS_MAX;
 use crate::log::command::{AntiEntropyJoinAtOp, Op};
 use crate::replication::ReplicationContext;
 use crate::replication::anti_entropy::completed_rounds::CompletedRounds;
@@ -43,8 +44,14 @@ use crate::time::cluster_clock::CLOCK_SKEW_MS_MAX;
 /// A request that has no response after this long is sent again.
 const RETRY_MS: u64 = 1_000;
 
-/// If a round has waited this long for one of its log entries to be applied, it restarts.
-const APPLY_TIMEOUT_MS: u64 = 10_000;
+/// If a round has waited this long for its first log entry to be applied, it restarts.
+const BEGIN_TIMEOUT_MS: u64 = 10_000;
+
+/// The same for later entries. A restart then wastes work, so this outlasts a stall of the disk.
+const APPLY_TIMEOUT_MS: u64 = 60_000;
+
+/// The interval at which a round that is applying a page tells the sender to keep its view open.
+const KEEP_ALIVE_MS: u64 = VIEW_LINGER_MS_MAX / 2;
 
 /// The number of times that a request is sent before the round restarts.
 const ATTEMPTS_MAX: u32 = 10;
@@ -70,10 +77,49 @@ struct AntiEntropyRound {
     is_request_deferred: bool,
     /// When the last request was sent, or the last of the queued `joins` was proposed.
     requested_at: Now,
+    /// When the last message was sent to `side`.
+    sent_at: Now,
     attempts: u32,
 }
 
 impl AntiEntropyRound {
+    fn send(
+        &mut self,
+        id: GroupId,
+        body: ReplicationMessage,
+        receiver: &mut EffectReceiver,
+        context: &mut ReplicationContext<'_>,
+    ) {
+        self.sent_at = context.now;
+        let node = seed_node(context, id, self.side);
+        if let Some(node) = node.or_else(|| receiver.target_node(id, self.side, context)) {
+            context.send(id, self.side, node, body);
+        }
+    }
+
+    /// Returns whether the round waits for fetched data to be applied, and has no request in flight.
+    fn is_applying(&self) -> bool {
+        self.is_request_deferred || self.phase == AntiEntropyPhase::Ending
+    }
+
+    /// Keeps the sender's view open while a page is applied, which can take longer than a view may
+    /// be idle. It fetches an empty range, which senders of every release understand.
+    fn keep_view_open(
+        &mut self,
+        id: GroupId,
+        receiver: &mut EffectReceiver,
+        context: &mut ReplicationContext<'_>,
+    ) {
+        if self.is_applying() && context.now.mono_ns >= self.sent_at.after_ms(KEEP_ALIVE_MS) {
+            let fetch = ReplicationMessage::AntiEntropyFetch {
+                session: self.session,
+                from: Bytes::from_static(&[0]),
+                to: Bytes::from_static(&[0]),
+            };
+            self.send(id, fetch, receiver, context);
+        }
+    }
+
     /// Compares the queued ranges with the local keys. Returns the phase that fetches the next ones that
     /// differ, or else more hashes or, at the end of the shard, the sender's op ids.
     fn compare_ranges(
@@ -187,7 +233,7 @@ impl AntiEntropyReceiver {
         if self.round.is_some() {
             return;
         }
-        self.completed.record_start(context.catalog);
+        self.completed.record_start(context.catalog, context.now);
         self.round = Some(AntiEntropyRound {
             side,
             session: context.rng.random(),
@@ -196,6 +242,7 @@ impl AntiEntropyReceiver {
             joins: JoinQueue::default(),
             is_request_deferred: false,
             requested_at: context.now,
+            sent_at: context.now,
             attempts: 0,
         });
         context
@@ -225,7 +272,7 @@ impl AntiEntropyReceiver {
             return;
         }
         round.attempts = round.attempts.saturating_add(1);
-        let (side, session) = (round.side, round.session);
+        let session = round.session;
         let body = match round.phase.clone() {
             AntiEntropyPhase::Opening => ReplicationMessage::AntiEntropyOpen { session },
             AntiEntropyPhase::FetchingHashes(from) => {
@@ -248,10 +295,7 @@ impl AntiEntropyReceiver {
             },
             AntiEntropyPhase::Beginning(_) | AntiEntropyPhase::Ending => return,
         };
-        let node = seed_node(context, group.id, side);
-        if let Some(node) = node.or_else(|| receiver.target_node(group.id, side, context)) {
-            context.send(group.id, side, node, body);
-        }
+        round.send(group.id, body, receiver, context);
     }
 
     /// Advances the anti-entropy round if the log entries that it waits for have been applied.
@@ -284,7 +328,7 @@ impl AntiEntropyReceiver {
                 let side = round.side;
                 self.round = None;
                 self.early_expiry.mark_repaired(side);
-                self.completed.record_completion(side);
+                self.completed.record_completion(side, context.now);
                 self.seeding
                     .record_completed_round(group, side, context.catalog);
                 receiver.forget_proposed();
@@ -315,7 +359,7 @@ impl AntiEntropyReceiver {
             .and_then(|shard| shard.meta().anti_entropy.as_ref())
             .map(|compare| compare.source);
         self.cancel_if_peer_removed(proposer.group(), context.catalog);
-        let Some(round) = self.round.as_ref() else {
+        let Some(round) = self.round.as_mut() else {
             // The log records only the zone. Any peer that holds the shard is equally suitable,
             // because the round uses a new view.
             let side = logged.and_then(|zone| {
@@ -338,20 +382,22 @@ impl AntiEntropyReceiver {
             }
             return;
         };
+        round.keep_view_open(proposer.id(), receiver, context);
+
         let zone = round.side.zone;
         let queued_ms = context.inbound_delay_ms(zone) + context.link_delays.outbound_ms(zone);
         if context.now.mono_ns < round.requested_at.after_ms(RETRY_MS + queued_ms) {
             return;
         }
         let side = round.side;
-        let waits_for_log = round.is_request_deferred
-            || matches!(
-                round.phase,
-                AntiEntropyPhase::Beginning(_) | AntiEntropyPhase::Ending
-            );
-        if waits_for_log {
+        let log_timeout_ms = if matches!(round.phase, AntiEntropyPhase::Beginning(_)) {
+            Some(BEGIN_TIMEOUT_MS)
+        } else {
+            round.is_applying().then_some(APPLY_TIMEOUT_MS)
+        };
+        if let Some(timeout_ms) = log_timeout_ms {
             // Apply may have rejected the entry, in which case the round would never advance.
-            if context.now.mono_ns >= round.requested_at.after_ms(APPLY_TIMEOUT_MS) {
+            if context.now.mono_ns >= round.requested_at.after_ms(timeout_ms) {
                 self.round = None;
             }
         } else if round.attempts < ATTEMPTS_MAX {

@@ -28,6 +28,7 @@ impl AntiEntropyReceiver {
         let Some(round) = self.round.as_mut().filter(|round| round.side == side) else {
             return;
         };
+        round.joins.share = context.anti_entropy_share;
         let session = round.session;
         match (body, round.phase.clone()) {
             (
@@ -97,7 +98,9 @@ impl AntiEntropyReceiver {
         context: &mut ReplicationContext<'_>,
     ) -> bool {
         if *body == ReplicationMessage::NeedsAntiEntropy {
-            self.start_round(group, receiver, side, context);
+            if !self.completed.is_settling(context.now) {
+                self.start_round(group, receiver, side, context);
+            }
             return true;
         }
         let ReplicationMessage::AntiEntropyOpened { snapshot, .. } = body else {
