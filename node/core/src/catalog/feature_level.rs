@@ -158,6 +158,9 @@ impl FeatureLevel {
     /// `CATALOG_SECTIONS`.
     pub const KEY_COMPARISON: Self = Self::CATALOG_SECTIONS;
 
+    /// An alter copies keys without recording an op id for each.
+    pub const INITIAL_COPY: Self = Self::CATALOG_SECTIONS;
+
     /// A shard stores the times of the writes that its outbox drops before every zone has them. Same
     /// level as `CATALOG_SECTIONS`.
     pub const TRIMMED_WRITES: Self = Self::CATALOG_SECTIONS;

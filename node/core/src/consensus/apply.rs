@@ -384,6 +384,7 @@ fn observe_stages(command: &Command, out: &mut Outputs) {
             | Op::AntiEntropyBegin { .. }
             | Op::AntiEntropyJoin { .. }
             | Op::AntiEntropyJoinAt(_)
+            | Op::AntiEntropyCopy(_)
             | Op::AntiEntropyEnd { .. }
             | Op::AntiEntropyOpIds { .. }
             | Op::TrimOutbox { .. }

@@ -448,6 +448,7 @@ fn op_waiter(op: &Op) -> Option<ProposalWaiter> {
         | Op::AntiEntropyBegin { .. }
         | Op::AntiEntropyJoin { .. }
         | Op::AntiEntropyJoinAt(_)
+        | Op::AntiEntropyCopy(_)
         | Op::AntiEntropyEnd { .. }
         | Op::AntiEntropyOpIds { .. }
         | Op::TrimOutbox { .. }

@@ -224,6 +224,16 @@ pub(super) fn seed_node(
     }
 }
 
+/// Returns whether a round with `side` copies an old group into a new one that has received nothing.
+/// Such a round fetches every op id that the old group retains, before the new one serves clients.
+pub(super) fn is_initial_copy(group: &Group, side: ReplicationEndpoint, catalog: &Catalog) -> bool {
+    group
+        .shard()
+        .is_some_and(|shard| shard.meta().received.is_empty())
+        && seed_mirror(catalog, group.id) != Some(side)
+        && old_groups(catalog, group.id).any(|old| side == old.id.into())
+}
+
 /// Returns the groups that the new group `id` replaces while its keyspace is being altered.
 fn old_groups(catalog: &Catalog, id: GroupId) -> impl Iterator<Item = &GroupRecord> {
     let own = catalog.keyspaces.get(&id.keyspace);

@@ -69,6 +69,7 @@ use crate::config::InjectedBugs;
 use crate::error::Error;
 use crate::ids::GroupId;
 use crate::log::command::{Command, Op, WriteOp, WriteOutcome};
+use crate::shard::replication::anti_entropy_join::JoinOptions;
 use crate::store::keys::ShardMetaKey;
 use crate::store::meta::ShardMeta;
 use crate::store::record::RecordHeader;
@@ -270,8 +271,9 @@ impl Applier<'_, '_, '_> {
                 from,
                 to,
                 states,
-            } => self.join_range(snapshot, None, (from, to), states)?,
-            Op::AntiEntropyJoinAt(join) => self.join_range_at(join)?,
+            } => self.join_range(snapshot, JoinOptions::default(), (from, to), states)?,
+            Op::AntiEntropyJoinAt(join) => self.join_range_at(join, false)?,
+            Op::AntiEntropyCopy(join) => self.join_range_at(join, true)?,
             Op::AntiEntropyEnd { snapshot } => self.finish_anti_entropy(snapshot)?,
             Op::AntiEntropyOpIds {
                 snapshot,

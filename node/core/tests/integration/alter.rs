@@ -38,7 +38,10 @@ impl AckedWrites {
     }
 }
 
-fn request_alter(world: &mut SimulatedZones, action: AlterAction) -> Result<Response, Error> {
+pub(crate) fn request_alter(
+    world: &mut SimulatedZones,
+    action: AlterAction,
+) -> Result<Response, Error> {
     let request = Request::from(KeyspaceAlter {
         name: "default".to_owned(),
         request: action,
@@ -47,7 +50,7 @@ fn request_alter(world: &mut SimulatedZones, action: AlterAction) -> Result<Resp
     world.request(0, request).unwrap()
 }
 
-fn change_to(mode: Mode) -> AlterAction {
+pub(crate) fn change_to(mode: Mode) -> AlterAction {
     AlterAction::Change(PolicyChange {
         mode: Some(mode),
         ..PolicyChange::default()

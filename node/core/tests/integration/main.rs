@@ -37,6 +37,7 @@ mod restore;
 mod retirement;
 mod retried_results;
 mod single_replica;
+mod slow_copies;
 mod stale_disk;
 mod sync;
 mod three_zones;

@@ -108,6 +108,7 @@ impl Op {
             self,
             Self::AntiEntropyJoin { .. }
                 | Self::AntiEntropyJoinAt(_)
+                | Self::AntiEntropyCopy(_)
                 | Self::AntiEntropyOpIds { .. }
                 | Self::AntiEntropyEnd { .. }
         )
@@ -358,6 +359,9 @@ pub enum Op {
     /// Adds a page of an earlier release's records to the shard's size (`shard::records::live_bytes`).
     /// Requires feature level `LIVE_BYTES`.
     CountLiveBytes,
+    /// Like [`Op::AntiEntropyJoinAt`], but does not record the op ids of the versions. It is for a group
+    /// that serves no clients before the round has fetched all op ids. Requires feature level `INITIAL_COPY`.
+    AntiEntropyCopy(Box<AntiEntropyJoinAtOp>),
 }
 
 /// A stage in fencing off the writes of a zone that is permanently lost.

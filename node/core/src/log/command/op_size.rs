@@ -23,7 +23,7 @@ impl Op {
                 to,
                 states,
             } => join_op_bytes(snapshot, (from, to), states),
-            Self::AntiEntropyJoinAt(join) => {
+            Self::AntiEntropyJoinAt(join) | Self::AntiEntropyCopy(join) => {
                 join_op_bytes(&join.snapshot, (&join.from, &join.to), &join.states)
             }
             Self::AntiEntropyOpIds {

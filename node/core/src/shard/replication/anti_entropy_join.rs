@@ -23,6 +23,13 @@ use crate::shard::records::versions;
 use crate::store::keys::{OpIdRecord, VersionKey};
 use crate::store::meta::AntiEntropyState;
 
+/// The differences between the operations that join a range.
+#[derive(Clone, Copy, Default)]
+pub(in crate::shard) struct JoinOptions {
+    revive_after_ms: Option<u64>,
+    skips_op_ids: bool,
+}
+
 impl Applier<'_, '_, '_> {
     /// Starts an anti-entropy round with a snapshot of the zone `source`, whose version vector is
     /// `snapshot`.
@@ -61,7 +68,7 @@ impl Applier<'_, '_, '_> {
     pub(in crate::shard) fn join_range(
         &mut self,
         snapshot: &VersionVector,
-        revive_after_ms: Option<u64>,
+        options: JoinOptions,
         (from, to): (&[u8], &[u8]),
         states: &[(Bytes, Bytes)],
     ) -> Result<(), Error> {
@@ -84,7 +91,7 @@ impl Applier<'_, '_, '_> {
         );
         let mut changed = false;
         for (key, theirs) in joins {
-            changed |= self.join_key(&key, &theirs, snapshot, revive_after_ms)?;
+            changed |= self.join_key(&key, &theirs, snapshot, options)?;
         }
         if changed {
             self.invalidate_watches()?;
@@ -97,10 +104,14 @@ impl Applier<'_, '_, '_> {
     pub(in crate::shard) fn join_range_at(
         &mut self,
         join: &AntiEntropyJoinAtOp,
+        skips_op_ids: bool,
     ) -> Result<(), Error> {
         self.join_range(
             &join.snapshot,
-            Some(join.expires_after_ms),
+            JoinOptions {
+                revive_after_ms: Some(join.expires_after_ms),
+                skips_op_ids,
+            },
             (&join.from, &join.to),
             &join.states,
         )
@@ -135,13 +146,13 @@ impl Applier<'_, '_, '_> {
         key: &[u8],
         theirs: &SiblingSet,
         snapshot: &VersionVector,
-        revive_after_ms: Option<u64>,
+        options: JoinOptions,
     ) -> Result<bool, Error> {
         let mut state = self.load_key(key)?;
         state.damaged.repair(&mut state.set, theirs);
         let before = state.set.clone();
         state.set.join_at(theirs, &self.meta.received, snapshot);
-        if let Some(revive_after_ms) = revive_after_ms {
+        if let Some(revive_after_ms) = options.revive_after_ms {
             let seen = [&self.meta.received, snapshot];
             revive_early_expiries(&mut state.set, [&before, theirs], seen, revive_after_ms);
         }
@@ -181,6 +192,7 @@ impl Applier<'_, '_, '_> {
         self.list_recovered_writes(key, &dots)?;
         for sibling in arrived {
             if let Some(op_id) = sibling.op_id
+                && !options.skips_op_ids
                 && self.should_record_op_id(op_id)?
             {
                 let record = OpIdRecord {

@@ -12,7 +12,7 @@
 //!   keyspace after a failover.
 
 pub mod anti_entropy;
-mod anti_entropy_join;
+pub(super) mod anti_entropy_join;
 pub(crate) mod backlog;
 pub(crate) mod key_comparison;
 mod merge_effects;

@@ -75,6 +75,8 @@ pub(crate) struct TestScript {
     /// The number of `Subscribe` messages sent, with which a zone requests and acknowledges another
     /// zone's writes.
     pub(crate) subscriptions: usize,
+    /// The number of anti-entropy rounds that have started.
+    pub(crate) rounds: usize,
 }
 
 impl TestScript {
@@ -185,6 +187,7 @@ impl Script for TestScript {
 
     fn on_outputs(&mut self, _: u64, _: usize, out: &Outputs) {
         for notice in &out.notices {
+            self.rounds += usize::from(matches!(notice, OperatorNotice::AntiEntropyStarted { .. }));
             if let OperatorNotice::Damaged { detail } = notice {
                 assert!(self.allows_damage, "{detail}");
                 self.damage_reports.push(detail.clone());

@@ -126,7 +126,7 @@ impl SimulatedZones {
         self.send_write(node, write)
     }
 
-    fn send_write(&mut self, node: usize, write: Write) -> Result<Receipt, Error> {
+    pub(crate) fn send_write(&mut self, node: usize, write: Write) -> Result<Receipt, Error> {
         match self.request(node, Request::from(write)) {
             Some(Ok(Response::Written(receipt))) => Ok(receipt),
             Some(Err(error)) => Err(error),
@@ -134,7 +134,7 @@ impl SimulatedZones {
         }
     }
 
-    fn build_write(&mut self, node: usize, key: &str, content: Content) -> Write {
+    pub(crate) fn build_write(&mut self, node: usize, key: &str, content: Content) -> Write {
         self.operations += 1;
         Write {
             keyspace: self.keyspace(node),

@@ -37,7 +37,9 @@ use crate::replication::anti_entropy::join_queue::JoinQueue;
 use crate::replication::anti_entropy::range_queue::RangeQueue;
 use crate::replication::premature_ttl_repair::{EarlyExpiryRepair, can_revive_versions};
 use crate::replication::receiver::EffectReceiver;
-use crate::replication::successor_seeding::{SeedingProgress, seed_mirror, seed_node};
+use crate::replication::successor_seeding::{
+    SeedingProgress, is_initial_copy, seed_mirror, seed_node,
+};
 use crate::time::Now;
 use crate::time::cluster_clock::CLOCK_SKEW_MS_MAX;
 
@@ -152,7 +154,7 @@ impl AntiEntropyRound {
     ) -> bool {
         let mut has_proposed = false;
         while let Some(op) = self.joins.pop_ready() {
-            proposer.enqueue(with_revival(op, proposer.group(), context));
+            proposer.enqueue(with_join_options(op, proposer.group(), self.side, context));
             has_proposed = true;
         }
         has_proposed
@@ -467,8 +469,14 @@ fn abandon_logged_round(proposer: &mut Proposer<'_>, source: ZoneId) {
 }
 
 /// Returns `op`, changed to also revive versions that expired here too early, if it is a join and
-/// the group supports that.
-fn with_revival(op: Op, group: &Group, context: &ReplicationContext<'_>) -> Op {
+/// the group supports that. An initial copy also skips the op ids that the versions carry, because
+/// there is one for every key, however old.
+fn with_join_options(
+    op: Op,
+    group: &Group,
+    side: ReplicationEndpoint,
+    context: &ReplicationContext<'_>,
+) -> Op {
     if can_revive_versions(group)
         && let Op::AntiEntropyJoin {
             snapshot,
@@ -477,13 +485,20 @@ fn with_revival(op: Op, group: &Group, context: &ReplicationContext<'_>) -> Op {
             states,
         } = op
     {
-        return Op::AntiEntropyJoinAt(Box::new(AntiEntropyJoinAtOp {
+        let join = Box::new(AntiEntropyJoinAtOp {
             expires_after_ms: revival_threshold_ms(context),
             snapshot,
             from,
             to,
             states,
-        }));
+        });
+        let is_copy = context.catalog.level >= FeatureLevel::INITIAL_COPY
+            && is_initial_copy(group, side, context.catalog);
+        return if is_copy {
+            Op::AntiEntropyCopy(join)
+        } else {
+            Op::AntiEntropyJoinAt(join)
+        };
     }
     op
 }
