@@ -43,7 +43,8 @@ if [[ -z $rocksdb_version || -z $lz4_version || -z $zstd_version ]]; then
 fi
 
 # The defines of the crate's build script for Linux, plus the processor: hardware crc32c needs SSE 4.2 and PCLMUL.
-flags=(-O2 -std=c++20 -include cstdint -ffunction-sections -fdata-sections -fPIC -w
+# With -fPIC alone, GCC inlines no function that another library could replace.
+flags=(-O2 -std=c++20 -include cstdint -ffunction-sections -fdata-sections -fPIC -fno-semantic-interposition -w
     -DNDEBUG -DOS_LINUX -DROCKSDB_PLATFORM_POSIX -DROCKSDB_LIB_IO_POSIX -DROCKSDB_SCHED_GETCPU_PRESENT
     -DROCKSDB_AUXV_GETAUXVAL_PRESENT -DROCKSDB_FALLOCATE_PRESENT -DROCKSDB_RANGESYNC_PRESENT
     -DHAVE_ALIGNED_NEW -DHAVE_UINT128_EXTENSION -DLZ4=1 -DZSTD=1)
