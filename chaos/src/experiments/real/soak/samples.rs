@@ -29,6 +29,9 @@ const LAG: &str = "Age of the oldest unreplicated write, ms";
 const MIRROR_AGE: &str = "Age of the mirror, ms";
 const TOMBSTONES: &str = "Tombstones";
 
+/// The time limit of one sample, which asks each node in turn and takes several round trips between zones.
+const SAMPLE_TIMEOUT: Duration = Duration::from_secs(10);
+
 /// The curves that must not keep growing, each with a rise that write buffers, the WAL and intervals explain.
 const BOUNDED: [(&str, u64); 6] = [
     (UNCACHED_MEMORY, 128),
@@ -141,7 +144,7 @@ impl Sampler {
             // A zone that does not respond in time leaves a gap, which fails the run only if it lasts.
             drop(
                 tokio::time::timeout(
-                    self.interval,
+                    SAMPLE_TIMEOUT,
                     Box::pin(async {
                         self.sample_memory(&mut curves, sample).await;
                         self.sample_backlogs(&mut curves, sample).await;
