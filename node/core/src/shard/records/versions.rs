@@ -9,7 +9,7 @@ use std::ops::ControlFlow;
 use az::SaturatingAs;
 use bytes::Bytes;
 use meridian_causal::{Dot, NEVER_MS, Sibling, SiblingDedup, SiblingSet, Subkey};
-use meridian_storage::Read;
+use meridian_storage::{PartialRecord, Read};
 
 use super::damaged_values::DamagedValues;
 use super::live_bytes;
@@ -194,6 +194,19 @@ impl Applier<'_, '_, '_> {
     pub(in crate::shard) fn load_key(&self, key: &[u8]) -> Result<LoadedKey, Error> {
         let store_key = VersionKey::encode(self.prefix, key);
         let record = self.work.get_partial(&store_key)?;
+        Self::decode_key(key, store_key, record)
+    }
+
+    /// Like [`Applier::load_key`], for a key that is known to have no record.
+    pub(in crate::shard) fn absent_key(&self, key: &[u8]) -> Result<LoadedKey, Error> {
+        Self::decode_key(key, VersionKey::encode(self.prefix, key), None)
+    }
+
+    fn decode_key(
+        key: &[u8],
+        store_key: Vec<u8>,
+        record: Option<PartialRecord>,
+    ) -> Result<LoadedKey, Error> {
         let ((set, damaged), subkeys) = match &record {
             Some(record) => (
                 DamagedValues::decode(&store_key, record)?,

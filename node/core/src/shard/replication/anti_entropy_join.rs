@@ -18,7 +18,7 @@ use meridian_storage::TolerantRead;
 use crate::catalog::key_hash;
 use crate::error::Error;
 use crate::log::command::AntiEntropyJoinAtOp;
-use crate::shard::applier::Applier;
+use crate::shard::applier::{Applier, LoadedKey};
 use crate::shard::records::versions;
 use crate::store::keys::{OpIdRecord, VersionKey};
 use crate::store::meta::AntiEntropyState;
@@ -84,14 +84,23 @@ impl Applier<'_, '_, '_> {
             return Ok(());
         };
         let mut joins: BTreeMap<Bytes, SiblingSet> = self.local_keys_in(from, to)?;
+        let mut are_absent = joins.is_empty();
         joins.extend(
             theirs
                 .into_iter()
                 .filter(|(key, _)| **key >= *from && to.is_none_or(|to| **key < *to)),
         );
+
         let mut changed = false;
         for (key, theirs) in joins {
-            changed |= self.join_key(&key, &theirs, snapshot, options)?;
+            // A copy into an empty range needs no lookups, but a subkey also writes other records of its map.
+            are_absent &= Subkey::parse(&key).is_none();
+            let state = if are_absent {
+                self.absent_key(&key)?
+            } else {
+                self.load_key(&key)?
+            };
+            changed |= self.join_key(&key, state, &theirs, snapshot, options)?;
         }
         if changed {
             self.invalidate_watches()?;
@@ -144,11 +153,11 @@ impl Applier<'_, '_, '_> {
     fn join_key(
         &mut self,
         key: &[u8],
+        mut state: LoadedKey,
         theirs: &SiblingSet,
         snapshot: &VersionVector,
         options: JoinOptions,
     ) -> Result<bool, Error> {
-        let mut state = self.load_key(key)?;
         state.damaged.repair(&mut state.set, theirs);
         let before = state.set.clone();
         state.set.join_at(theirs, &self.meta.received, snapshot);

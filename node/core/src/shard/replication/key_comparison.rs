@@ -123,8 +123,12 @@ impl Comparison<'_> {
                     return Ok(ControlFlow::Break(()));
                 }
 
-                let hash = shorten(key_hash(store_key, record, &self.received)?);
-                if let Some(&position) = positions.get(&hash) {
+                let position = if positions.is_empty() {
+                    None
+                } else {
+                    positions.get(&shorten(key_hash(store_key, record, &self.received)?))
+                };
+                if let Some(&position) = position {
                     let ended = std::mem::replace(&mut gap, gap_from(successor(key).into()));
                     if (position != unmatched || !ended.states.is_empty()) && ended.from < key {
                         self.add_gap(ended, Bytes::copy_from_slice(key));
