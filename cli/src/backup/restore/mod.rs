@@ -12,6 +12,7 @@ mod plans;
 mod preserve_grants;
 mod replication_policy;
 mod report;
+mod resend_timer;
 mod send_buffer;
 mod space_check;
 mod split_maps;

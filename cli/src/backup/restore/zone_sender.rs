@@ -7,6 +7,7 @@ use bytes::Bytes;
 use meridian_client::proto::admin::v1 as wire;
 use meridian_client::{Error, NodeAdmin, reason};
 
+use super::resend_timer::{ResendTimer, poll_interval};
 use super::send_buffer::VersionSendBuffer;
 use super::split_maps;
 use crate::backup::zone_nodes::{ZoneNodes, disk_full_error, last_reason};
@@ -17,12 +18,6 @@ use crate::human_format;
 /// for each zone in which versions were originally written. This size is enough to keep a shard's
 /// Raft group busy over an intercontinental link.
 const WINDOW_BYTES: usize = 4 << 20;
-
-/// Versions are resent if no acknowledgment has arrived for this long.
-const RESEND_TIMEOUT: Duration = Duration::from_millis(300);
-
-/// Interval between polls for acknowledgments.
-const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The restore fails if a zone acknowledges nothing for this long.
 const STALL_TIMEOUT: Duration = Duration::from_mins(1);
@@ -52,6 +47,7 @@ pub(super) struct ZoneSender<'a> {
     shard: u32,
     /// The unacknowledged versions, by the zone in which they were originally written.
     streams: BTreeMap<String, VersionSendBuffer>,
+    resend: ResendTimer,
     op_floor_ms: u64,
 }
 
@@ -64,6 +60,7 @@ impl<'a> ZoneSender<'a> {
             nodes,
             shard,
             streams: BTreeMap::new(),
+            resend: ResendTimer::new(),
             op_floor_ms: 0,
         });
         senders.collect()
@@ -125,7 +122,8 @@ impl<'a> ZoneSender<'a> {
         stream: &mut VersionSendBuffer,
         bytes_max: usize,
     ) -> Result<(), Failure> {
-        let (mut progress_at, mut sent_at) = (Instant::now(), Instant::now());
+        let started = Instant::now();
+        let (mut progress_at, mut sent_at) = (started, started);
         let is_drained = |this: &Self, stream: &VersionSendBuffer| {
             let has_floor = this.op_floor_ms >= this.target.op_floor_ms;
             stream.bytes() <= bytes_max && (has_floor || bytes_max > 0)
@@ -134,7 +132,7 @@ impl<'a> ZoneSender<'a> {
             let (has_progress, is_poll) = self.send_batch(zone, stream).await?;
             if has_progress {
                 (progress_at, sent_at) = (Instant::now(), Instant::now());
-            } else if sent_at.elapsed() >= RESEND_TIMEOUT {
+            } else if self.resend.try_resend(sent_at.elapsed()) {
                 stream.rewind();
                 sent_at = Instant::now();
             }
@@ -142,7 +140,7 @@ impl<'a> ZoneSender<'a> {
                 return Err(self.stalled_error());
             }
             if is_poll {
-                tokio::time::sleep(POLL_INTERVAL).await;
+                tokio::time::sleep(poll_interval(started.elapsed())).await;
             }
         }
         Ok(())
