@@ -615,6 +615,14 @@ pub const MIRROR_RESUME_FAILURES_MAX: u32 = 50;
 /// Maximum number of keys whose old versions a mirror deletes in one event loop iteration.
 pub const MIRROR_SWEEP_KEYS: usize = 1024;
 
+/// Maximum number of scans for those keys, which take a few milliseconds together. It applies for each
+/// generation that waits for cleanup, so that a mirror that falls behind cleans up faster.
+pub const MIRROR_SWEEP_SCANS: u64 = 128;
+
+/// Bytes of other records after which such a scan ends, instead of continuing to the next key. Reading
+/// them costs a fraction of a new scan.
+pub const MIRROR_SWEEP_GAP_BYTES: usize = 2 << 10;
+
 /// Minimum interval at which a mirror zone polls the home zone for a new snapshot.
 pub const MIRROR_POLL_MS_MIN: u64 = 50;
 

@@ -3,19 +3,14 @@
 //!
 //! Both are found through the stored list of keys that each generation changed.
 
-use std::ops::ControlFlow;
-
-use meridian_causal::parent_key;
-use meridian_storage::Read;
-
 use super::MirrorShard;
 use super::gc_delay::GcDelay;
+use super::obsolete_versions::ObsoleteVersions;
+use super::sweep_cursor::ChangedKeyEntry;
 use crate::error::Error;
-use crate::limits::MIRROR_SWEEP_KEYS;
-use crate::shard::records::key_reader::is_live_key;
+use crate::limits::{MIRROR_SWEEP_KEYS, MIRROR_SWEEP_SCANS};
 use crate::store::keys::{
     CompleteGeneration, MirrorChangeKey, MirrorShardRecord, MirrorVersionKey, ShardPrefix,
-    VersionKey,
 };
 use crate::store::write_workspace::WriteWorkspace;
 
@@ -66,78 +61,50 @@ impl MirrorShard {
         if floor <= state.swept_through {
             return Ok(Some(state));
         }
+
         let first = u64::from(self.keeps_tombstones);
         let changes = self.sweep.take(work, place, (first, floor))?;
-        for (stored, generation, key) in &changes {
-            work.delete(stored.clone());
-            // The first generation lists every key, and a lookup is much cheaper than a scan.
-            if self.first_generation == Some(*generation)
-                && is_version_needed(work, place, key, *generation)?
-            {
-                continue;
-            }
-
-            if let Some(newest) = prune_versions(place, key, floor, work)? {
-                if self.keeps_tombstones {
-                    let kept = MirrorChangeKey::encode(place, 0, key);
-                    work.put(kept, MirrorChangeKey::encode_record());
-                } else {
-                    work.delete(newest);
+        let mut scans_left = MIRROR_SWEEP_SCANS.saturating_mul(floor - state.swept_through);
+        for mut rest in changes.chunk_by(|one, other| one.1 == other.1) {
+            while let Some((next, ..)) = rest.first() {
+                if scans_left == 0 {
+                    self.sweep.resume_at(next);
+                    return Ok(Some(state));
                 }
+                scans_left -= 1;
+                rest = self.prune_neighbours(place, rest, floor, work)?;
             }
         }
+
         if changes.len() < MIRROR_SWEEP_KEYS {
             state.swept_through = floor;
         }
         Ok(Some(state))
     }
-}
 
-/// Deletes all versions of a key up to the generation (snapshot) number `floor`, except the newest.
-/// If the newest has no effect on reads, returns its storage key so that the caller can delete it
-/// too.
-fn prune_versions(
-    place: ShardPrefix,
-    key: &[u8],
-    floor: u64,
-    work: &mut WriteWorkspace<'_>,
-) -> Result<Option<Vec<u8>>, Error> {
-    let (from, to) = MirrorVersionKey::versions_range(place, key, floor);
-    let mut older: Vec<Vec<u8>> = Vec::new();
-    let mut newest: Option<Result<Option<Vec<u8>>, Error>> = None;
-    work.scan_partial(&from, &to, &mut |stored, record, _| {
-        if newest.is_none() {
-            let is_needed = affects_reads(key, stored, record);
-            newest = Some(is_needed.map(|is_needed| (!is_needed).then(|| stored.to_vec())));
-        } else {
-            older.push(stored.to_vec());
+    /// Deletes the leading `changes` that one scan covers, and their obsolete versions. Returns the others.
+    fn prune_neighbours<'c>(
+        &self,
+        place: ShardPrefix,
+        changes: &'c [ChangedKeyEntry],
+        floor: u64,
+        work: &mut WriteWorkspace<'_>,
+    ) -> Result<&'c [ChangedKeyEntry], Error> {
+        let obsolete = ObsoleteVersions::find(work, place, changes, floor)?;
+        let (covered, rest) = changes.split_at(obsolete.covered_keys);
+
+        let entries = covered.iter().map(|(stored, ..)| stored.clone());
+        for stored in entries.chain(obsolete.replaced) {
+            work.delete(stored);
         }
-        ControlFlow::Continue(())
-    })?;
-    for stored in older {
-        work.delete(stored);
+        for (key, stored) in obsolete.tombstones {
+            if self.keeps_tombstones {
+                let kept = MirrorChangeKey::encode(place, 0, key);
+                work.put(kept, MirrorChangeKey::encode_record());
+            } else {
+                work.delete(stored);
+            }
+        }
+        Ok(rest)
     }
-    newest.unwrap_or(Ok(None))
-}
-
-fn is_version_needed(
-    read: &dyn Read,
-    place: ShardPrefix,
-    key: &[u8],
-    generation: u64,
-) -> Result<bool, Error> {
-    let stored = MirrorVersionKey::encode(place, key, generation);
-    let record = read.get_partial(&stored)?;
-    record.map_or(Ok(false), |record| {
-        affects_reads(key, &stored, &record.bytes)
-    })
-}
-
-/// Returns whether reads would give a different result without this record. Apart from live data,
-/// that is true of a clear, and of a map's expiry record whose time has passed, because they hide fields.
-fn affects_reads(name: &[u8], stored: &[u8], record: &[u8]) -> Result<bool, Error> {
-    let (_, set) = VersionKey::decode_borrowed(stored, record)?;
-    let hides_fields =
-        parent_key(name) != name && (set.expiry_cutoff_ms() > 0 || set.clears().next().is_some());
-    Ok(hides_fields || is_live_key(stored, record, &set)?)
 }

@@ -11,6 +11,7 @@
 mod fetch;
 mod gc;
 mod gc_delay;
+mod obsolete_versions;
 mod partner;
 mod partner_pages;
 mod sweep_cursor;
@@ -87,8 +88,6 @@ pub(super) struct MirrorShard {
     gc_delay: Option<GcDelay>,
     sweep: SweepCursor,
     rollback: SweepCursor,
-    /// The generation that filled the empty shard, if this process received it. It has replaced nothing.
-    first_generation: Option<u64>,
     /// When this node noticed that the shard has moved to another node.
     moved_at: Option<Now>,
 }

@@ -19,7 +19,7 @@ pub(super) struct SweepCursor {
 
 /// An entry in the stored list of keys that a generation (mirrored snapshot) changed: the entry's
 /// storage key, the generation number and the user key.
-type ChangedKeyEntry = (Vec<u8>, u64, Vec<u8>);
+pub(super) type ChangedKeyEntry = (Vec<u8>, u64, Vec<u8>);
 
 impl SweepCursor {
     /// Lists the next keys that the generations `first` to `last` changed, up to the limit for one cleanup
@@ -51,5 +51,10 @@ impl SweepCursor {
         let last_of_full = changes.get(MIRROR_SWEEP_KEYS - 1);
         self.next = last_of_full.map_or(to, |(stored, ..)| successor(stored));
         Ok(changes)
+    }
+
+    /// Returns the taken entries from `stored` on, which the caller has not deleted, to the next step.
+    pub(super) fn resume_at(&mut self, stored: &[u8]) {
+        self.next = stored.to_vec();
     }
 }

@@ -36,9 +36,6 @@ impl MirrorShard {
         match page {
             Some(page) => {
                 self.rollback = SweepCursor::default();
-                if self.newest().is_none() {
-                    self.first_generation = self.pending_order().map(|order| order.generation);
-                }
                 self.write_page(place, page, work)
             }
             None if self.has_stale_partial() => self.roll_back_partial(place, work),

@@ -7,7 +7,9 @@ use meridian_storage::Batch;
 use super::*;
 use crate::api::internal_requests::MirrorPartnerFetch;
 use crate::api::mirror::MirrorBase;
-use crate::limits::{MIRROR_LISTED_GENERATIONS_MAX, MIRROR_PAGE_LOOKUPS, MIRROR_SWEEP_KEYS};
+use crate::limits::{
+    MIRROR_LISTED_GENERATIONS_MAX, MIRROR_PAGE_LOOKUPS, MIRROR_SWEEP_KEYS, MIRROR_SWEEP_SCANS,
+};
 use crate::store::keys::{MirrorChangeKey, MirrorVersionKey};
 
 fn write_keys(home: &mut HomeShard, numbers: impl Iterator<Item = usize>, live: bool) {
@@ -38,6 +40,49 @@ fn garbage_collection_never_returns_to_deleted_entries() {
     mirror.set_current(3);
     assert_eq!(mirror.stored_versions(), 4 * MIRROR_SWEEP_KEYS);
     assert_eq!(mirror.visible_keys(3), home.visible_keys());
+}
+
+/// Rewrites 300 keys that are `stride` apart, and returns how many old versions the first step of cleanup
+/// deletes when `waiting` generations are due.
+fn versions_collected_in_one_step(stride: usize, waiting: u64) -> u64 {
+    let (mut home, mut mirror) = (HomeShard::default(), TestMirror::new());
+    let (keys, last) = (300 * stride, 2 + waiting);
+    write_keys(&mut home, 0..keys, true);
+    mirror.receive(&home, order(1, 1));
+    write_keys(&mut home, (0..keys).step_by(stride), true);
+    mirror.receive(&home, order(2, 2));
+    mirror.set_current(2);
+    for generation in 3..=last {
+        mirror.receive(&home, order(generation, generation));
+    }
+
+    assert_eq!(mirror.stored_versions(), keys + 300);
+    for generation in 3..=last {
+        mirror.shard.advance_current(generation);
+    }
+    assert!(mirror.turn(None));
+    let collected = keys + 300 - mirror.stored_versions();
+
+    mirror.run_until_idle();
+    assert_eq!(mirror.stored_versions(), keys);
+    assert_eq!(mirror.visible_keys(last), home.visible_keys());
+    collected as u64
+}
+
+#[test]
+fn neighbouring_keys_are_collected_in_one_step() {
+    assert_eq!(versions_collected_in_one_step(1, 1), 300);
+    assert_eq!(versions_collected_in_one_step(5, 1), 300);
+}
+
+#[test]
+fn distant_keys_are_collected_in_steps_that_grow_with_the_backlog() {
+    for waiting in [1, 2] {
+        assert_eq!(
+            versions_collected_in_one_step(64, waiting),
+            waiting * MIRROR_SWEEP_SCANS
+        );
+    }
 }
 
 #[test]
