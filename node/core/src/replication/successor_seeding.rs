@@ -224,14 +224,19 @@ pub(super) fn seed_node(
     }
 }
 
-/// Returns whether a round with `side` copies an old group into a new one that has received nothing.
-/// Such a round fetches every op id that the old group retains, before the new one serves clients.
+/// Returns whether a round with `side` fills a group that has received nothing, and that serves no
+/// clients until it has fetched every op id that an old group retains.
 pub(super) fn is_initial_copy(group: &Group, side: ReplicationEndpoint, catalog: &Catalog) -> bool {
-    group
+    let is_empty = group
         .shard()
-        .is_some_and(|shard| shard.meta().received.is_empty())
-        && seed_mirror(catalog, group.id) != Some(side)
-        && old_groups(catalog, group.id).any(|old| side == old.id.into())
+        .is_some_and(|shard| shard.meta().received.is_empty());
+    let fetches_op_ids = if seed_mirror(catalog, group.id) == Some(side) {
+        !is_only_source(catalog, group.id)
+    } else {
+        old_groups(catalog, group.id).any(|old| side == old.id.into())
+    };
+
+    is_empty && fetches_op_ids
 }
 
 /// Returns the groups that the new group `id` replaces while its keyspace is being altered.

@@ -17,7 +17,19 @@ use crate::three_zones::SimulatedZones;
 const LARGE_BYTES: usize = 10_000;
 
 fn with_keys(per_zone: usize, keys: usize) -> SimulatedZones {
-    let mut world = SimulatedZones::with_zone_size(per_zone, 1, Policy::default());
+    with_policy_and_keys(Policy::default(), per_zone, keys)
+}
+
+fn mirrored() -> Policy {
+    Policy {
+        mode: Mode::Snapshot,
+        home: Some(ZoneId(1)),
+        ..Policy::default()
+    }
+}
+
+fn with_policy_and_keys(policy: Policy, per_zone: usize, keys: usize) -> SimulatedZones {
+    let mut world = SimulatedZones::with_zone_size(per_zone, 1, policy);
     world.finish_upgrade();
     for key in 0..keys {
         world.write(0, &format!("k{key}"), "v").unwrap();
@@ -102,11 +114,7 @@ fn relay_is_requested_for_lost_writes_but_not_for_those_that_wait_for_their_merg
 
 #[test]
 fn retry_of_an_overwritten_put_is_recognized_after_a_slow_copy_from_a_mirror() {
-    let policy = Policy {
-        mode: Mode::Snapshot,
-        home: Some(ZoneId(1)),
-        ..Policy::default()
-    };
+    let policy = mirrored();
     let interval_ms = policy.interval_ms;
     let mut world = SimulatedZones::with_policy(1, policy);
     world.finish_upgrade();
@@ -168,7 +176,16 @@ fn children_of_a_split_share_one_window_of_unapplied_keys() {
 
 #[test]
 fn initial_copy_stores_only_the_retained_op_ids_and_recognizes_their_retries() {
-    let mut world = with_keys(1, 500);
+    assert_copies_only_retained_op_ids(Policy::default(), Mode::Snapshot, 0);
+}
+
+#[test]
+fn copy_from_a_mirror_stores_only_the_retained_op_ids_and_recognizes_their_retries() {
+    assert_copies_only_retained_op_ids(mirrored(), Mode::Async, 1);
+}
+
+fn assert_copies_only_retained_op_ids(from: Policy, to: Mode, node: usize) {
+    let mut world = with_policy_and_keys(from, 1, 500);
     world.script.bounds.op_ids_max = 10;
     (0..3).for_each(|node| world.restart(node));
     world.run(30_000);
@@ -180,13 +197,13 @@ fn initial_copy_stores_only_the_retained_op_ids_and_recognizes_their_retries() {
     (0..3).for_each(|node| world.restart(node));
     world.run(5_000);
     let old = world.keyspace(0);
-    request_alter(&mut world, change_to(Mode::Snapshot)).unwrap();
+    request_alter(&mut world, change_to(to)).unwrap();
     world.run(10_000);
 
     assert_ne!(world.keyspace(0), old);
-    let meta = load_meta(&*world.nodes[0].engine, world.group(0))
+    let meta = load_meta(&*world.nodes[node].engine, world.group(node))
         .unwrap()
         .unwrap();
     assert!(meta.op_count <= 12, "{}", meta.op_count);
-    assert_retry_has_no_effect(&mut world, 0, first);
+    assert_retry_has_no_effect(&mut world, node, first);
 }

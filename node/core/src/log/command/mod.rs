@@ -360,7 +360,7 @@ pub enum Op {
     /// Requires feature level `LIVE_BYTES`.
     CountLiveBytes,
     /// Like [`Op::AntiEntropyJoinAt`], but does not record the op ids of the versions. It is for a group
-    /// that serves no clients before the round has fetched all op ids. Requires feature level `INITIAL_COPY`.
+    /// that serves no clients before it has fetched all op ids. Requires feature level `INITIAL_COPY`.
     AntiEntropyCopy(Box<AntiEntropyJoinAtOp>),
 }
 
