@@ -137,7 +137,7 @@ impl<'a> Soak<'a> {
     /// Returns the time from which the load ran without steps.
     async fn run_phases(&mut self) -> Result<Duration, String> {
         let (limit, kv, state) = (
-            self.args.load_timeout(),
+            self.args.step_timeout(),
             self.kv.clone(),
             Arc::clone(&self.state),
         );
@@ -147,7 +147,6 @@ impl<'a> Soak<'a> {
             kv.await_recovery().await.map(|()| workers)
         };
         let workers = timed("load the keys", limit, &state, &mut self.report, loaded).await?;
-        let limit = self.args.step_timeout(state.elapsed());
 
         let (duration, calibration) = (
             self.args.duration(),

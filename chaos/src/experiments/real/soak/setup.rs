@@ -51,15 +51,9 @@ impl SoakArgs {
         Duration::from_mins(self.minutes.into())
     }
 
-    /// Returns the time limit of the initial load: three minutes, and five for each million keys and node of a zone.
-    pub(super) fn load_timeout(&self) -> Duration {
-        Duration::from_mins(3) + Duration::from_micros(300) * self.keys * self.nodes.into()
-    }
-
-    /// Returns the time limit of one step, which follows the speed of the machine: three minutes and three times
-    /// `load_time`, beyond the partition. No step copies more than all keys, but it competes with the clients.
-    pub(super) fn step_timeout(&self, load_time: Duration) -> Duration {
-        Duration::from_mins(3) + load_time * 3 + self.duration() / 12
+    /// Returns the time limit of one step: three minutes, and two for each million keys, beyond the partition.
+    pub(super) fn step_timeout(&self) -> Duration {
+        Duration::from_mins(3) + Duration::from_micros(120) * self.keys + self.duration() / 12
     }
 }
 
