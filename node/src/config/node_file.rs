@@ -377,8 +377,7 @@ impl StoreSection {
                 "store.background_bytes_per_s",
                 self.background_bytes_per_s,
                 defaults.background_bytes_per_s,
-                // The rate limiter starts at a twentieth of this value, which must still be a
-                // usable rate.
+                // Compactions write each byte about ten times, so less would stall light loads.
                 20 * mib,
             )?,
             reserve_bytes: check(

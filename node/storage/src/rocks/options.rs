@@ -31,8 +31,7 @@ const WRITE_BUFFERS: i32 = 4;
 
 /// The refill period of RocksDB's rate limiter for background writes, in microseconds.
 ///
-/// The limiter adjusts its rate to the demand every 100 periods. The period is short, so that a
-/// burst of flushes gets a higher rate within a second or two.
+/// The period is short, so that a WAL fsync waits behind a small burst at most.
 const REFILL_PERIOD_US: i64 = 1_000;
 /// The fairness setting of RocksDB's rate limiter: compactions are served before flushes once in
 /// this many times, so that they do not starve.
@@ -50,8 +49,7 @@ pub struct RocksOptions {
     /// The WAL size above which the oldest write buffer is flushed. This bounds the replay at a
     /// restart.
     pub wal_bytes: u64,
-    /// The maximum write rate of flushes and compactions, in bytes per second. The rate starts at a
-    /// twentieth of this value, and rises towards it while more is needed.
+    /// The maximum write rate of flushes and compactions, in bytes per second.
     pub background_bytes_per_s: u64,
     /// The disk space that writes must leave free for RocksDB's flushes and compactions. On a small
     /// file system, the reserve is limited to an eighth of its size.
@@ -169,11 +167,10 @@ pub(super) fn db_options(options: &RocksOptions, recovery: DBRecoveryMode) -> Op
     // Write back in small steps, so that a background flush does not stall WAL fsyncs with one
     // large burst.
     db.set_bytes_per_sync(MIB);
-    // An unthrottled flush occupies a CPU for half a second, and keeps the disk so busy that each
-    // WAL fsync waits for 10 to 20 ms. A flush that is spread over the time in which the next
-    // buffer fills has almost no effect on latency.
+    // The rate is fixed. RocksDB's auto-tuning raises it only if writers wait in 90 % of the periods.
+    // A compaction also computes, so it would stay at a twentieth of the rate even while writes stall.
     let rate_max = options.background_bytes_per_s.saturating_as::<i64>();
-    db.set_auto_tuned_ratelimiter(rate_max, REFILL_PERIOD_US, RATE_LIMITER_FAIRNESS);
+    db.set_ratelimiter(rate_max, REFILL_PERIOD_US, RATE_LIMITER_FAIRNESS);
     // Compactions run at normal priority. At a lower priority, other busy programs on the machine
     // would starve them, and writes would stall.
     db.set_max_background_jobs(options.background_jobs());
@@ -324,6 +321,28 @@ pub(super) fn to_usize(bytes: u64) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn flush_is_throttled_to_the_configured_rate_and_no_further() {
+        const PERIODS: u64 = 200;
+        const BYTES_PER_PERIOD: u64 = 20_000;
+        let options = RocksOptions {
+            background_bytes_per_s: BYTES_PER_PERIOD * 1_000_000 / REFILL_PERIOD_US.unsigned_abs(),
+            ..RocksOptions::default()
+        };
+        let mut options = db_options(&options, DBRecoveryMode::AbsoluteConsistency);
+        options.set_compression_type(DBCompressionType::None);
+        let dir = tempfile::tempdir().unwrap();
+        let db = rocksdb::DB::open(&options, dir.path()).unwrap();
+
+        db.put("key", vec![7; to_usize(PERIODS * BYTES_PER_PERIOD)])
+            .unwrap();
+        db.flush().unwrap();
+
+        // A slow machine only waits less often.
+        let waits = options.get_ticker_count(rocksdb::statistics::Ticker::NumberRateLimiterDrains);
+        assert!((1..=PERIODS + PERIODS / 10).contains(&waits), "{waits}");
+    }
 
     #[test]
     fn default_reserve_fits_all_write_buffers() {
