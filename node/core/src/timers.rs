@@ -94,7 +94,9 @@ impl Core {
 
     /// Withdraws the Raft snapshots that no follower has fetched for a while.
     fn close_idle_snapshot_views(&mut self) {
-        for id in self.snapshots.close_idle(self.node.transfer_time()) {
+        let now = self.node.transfer_time();
+        let closed = self.snapshots.close_idle(now, |id| self.groups.group(id));
+        for id in closed {
             if let Some(group) = self.groups.group_mut(id) {
                 self.snapshots.withdraw_closed(group);
                 self.groups.active.insert(id);

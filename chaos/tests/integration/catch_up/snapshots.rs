@@ -7,6 +7,7 @@ use meridian_core::api::inputs_outputs::Input;
 use meridian_core::api::node_condition::NodeCondition;
 use meridian_core::api::peer_message::{PeerMessage, RaftSnapshotMessage};
 use meridian_core::ids::{NodeId, ShardId};
+use meridian_core::limits::{VIEW_IDLE_MS_MAX, VIEW_LINGER_MS_MAX};
 use meridian_core::store::keys::StagedSnapshotKey;
 use meridian_storage::{Batch, Durability, Engine as _, Read as _};
 
@@ -75,6 +76,37 @@ fn finish(fixture: &mut Fixture) {
     assert!(fixture.has_write(LAST, OLD_KEYS + NEW_KEYS - 1));
     assert_eq!(stored_writes(fixture), OLD_KEYS + NEW_KEYS);
     assert!(staged_pages(fixture).is_empty() && !fixture.status(LAST).backlogs.has_erased_copy);
+}
+
+/// Ends the transfer, and returns whether that took more than the last pages.
+fn is_sent_again(fixture: &mut Fixture) -> bool {
+    let before = fixture.bytes_sent_to(LAST);
+    finish(fixture);
+    fixture.bytes_sent_to(LAST) - before > 600_000
+}
+
+#[test]
+fn follower_that_stalls_on_the_last_page_continues_unless_the_view_has_expired() {
+    for (silent_ms, has_expired) in [(VIEW_LINGER_MS_MAX, false), (VIEW_IDLE_MS_MAX, true)] {
+        let mut fixture = fixture();
+        fixture
+            .cluster
+            .intercept(|envelope| (envelope.from == LAST) != (envelope.to == LAST));
+        fixture.cluster.run(silent_ms + 1_000);
+
+        assert_eq!(is_sent_again(&mut fixture), has_expired);
+    }
+}
+
+#[test]
+fn view_closes_early_if_a_responsive_follower_no_longer_fetches_it() {
+    let mut fixture = fixture();
+    fixture
+        .cluster
+        .intercept(|envelope| matches!(envelope.message, PeerMessage::RaftSnapshot { .. }));
+    fixture.cluster.run(VIEW_LINGER_MS_MAX + 1_000);
+
+    assert!(is_sent_again(&mut fixture));
 }
 
 #[test]

@@ -82,6 +82,16 @@ impl Group {
         })
     }
 
+    /// Whether a follower that is receiving the snapshot with this log index does not respond.
+    pub(super) fn is_snapshot_stalled(&self, index: u64) -> bool {
+        self.raft.raft.prs().iter().any(|(id, progress)| {
+            progress.state == ProgressState::Snapshot
+                && progress.pending_snapshot == index
+                && !is_parked(self.view(), ReplicaId(*id))
+                && !self.is_responsive(ReplicaId(*id))
+        })
+    }
+
     /// Reports to Raft that `replica` could not receive the snapshot.
     pub(crate) fn report_snapshot_failure(&mut self, replica: ReplicaId) {
         if self.is_leader() {

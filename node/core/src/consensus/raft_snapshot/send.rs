@@ -44,18 +44,18 @@ struct OutgoingSnapshot {
     /// The followers that have begun to fetch the snapshot.
     windows: BTreeMap<NodeId, PageWindow>,
     used_at: Now,
+    /// When a follower that needs this snapshot was last found to be unresponsive.
+    stalled_at: Now,
     /// Whether the last page has been sent.
     is_fully_sent: bool,
 }
 
 impl OutgoingSnapshot {
     fn is_idle(&self, now: Now) -> bool {
-        let timeout_ms = if self.is_fully_sent {
-            VIEW_LINGER_MS_MAX
-        } else {
-            VIEW_IDLE_MS_MAX
-        };
-        now.mono_ns >= self.used_at.after_ms(timeout_ms)
+        let needed_at = self.used_at.max(self.stalled_at);
+        let is_finished =
+            self.is_fully_sent && now.mono_ns >= needed_at.after_ms(VIEW_LINGER_MS_MAX);
+        is_finished || now.mono_ns >= self.used_at.after_ms(VIEW_IDLE_MS_MAX)
     }
 
     /// Returns the pages to send to the follower on `to`, which has requested the one after `after`.
@@ -201,6 +201,7 @@ impl SnapshotSenders {
             is_offered: true,
             windows: BTreeMap::new(),
             used_at: node.now,
+            stalled_at: Now::default(),
             is_fully_sent: false,
         };
         self.open.insert(snapshot_id, snapshot);
@@ -210,7 +211,20 @@ impl SnapshotSenders {
 
     /// Closes the storage views of snapshots that no follower has read recently. Returns their
     /// groups, which must withdraw those snapshots from Raft.
-    pub(crate) fn close_idle(&mut self, now: Now) -> Vec<GroupId> {
+    ///
+    /// A follower that stalls on the last pages has as much time as on the others, because it would
+    /// lose the whole copy.
+    pub(crate) fn close_idle<'a>(
+        &mut self,
+        now: Now,
+        find_group: impl Fn(GroupId) -> Option<&'a Group>,
+    ) -> Vec<GroupId> {
+        for open in self.open.values_mut() {
+            if find_group(open.group).is_some_and(|group| group.is_snapshot_stalled(open.index)) {
+                open.stalled_at = now;
+            }
+        }
+
         let idle = |_: &u64, snapshot: &mut OutgoingSnapshot| snapshot.is_idle(now);
         let closed = self.open.extract_if(.., idle);
         closed.map(|(_, snapshot)| snapshot.group).collect()
