@@ -264,6 +264,10 @@ pub const ANTI_ENTROPY_FETCH_RANGES: usize = 4;
 /// waits. Applying them takes a few milliseconds, for which client requests are delayed.
 pub const ANTI_ENTROPY_WINDOW_RECORDS: usize = 256;
 
+/// The pause of a round after each window while compactions are behind, because the engine would
+/// otherwise stall all writes of the node. The round still ends if they never catch up.
+pub const ANTI_ENTROPY_PAUSE_MS: u64 = 500;
+
 /// Number of fetched and not yet proposed keys or op ids at which an anti-entropy round stops
 /// fetching. It is one page of keys, so that the next page travels while this one is applied.
 pub const ANTI_ENTROPY_QUEUE_RECORDS: usize = ANTI_ENTROPY_FETCH_RANGES * ANTI_ENTROPY_RANGE_KEYS;

@@ -78,6 +78,17 @@ impl ReplicationContext<'_> {
         self.catalog.is_filling_paused(id, &self.short_of_space)
     }
 
+    /// Returns whether this node's compactions are behind, or may be because the engine cannot tell.
+    pub(super) fn is_compaction_behind(&mut self) -> bool {
+        match self.engine.stats() {
+            Ok(stats) => stats.is_compaction_behind,
+            Err(error) => {
+                self.out.report_read_error(&error.into());
+                true
+            }
+        }
+    }
+
     /// Returns the keys that the group `from` sends to its peer `to`.
     pub(super) fn key_filter(&self, from: GroupId, to: ReplicationEndpoint) -> KeyFilter {
         let children = self.catalog.sharding_of(to.keyspace);

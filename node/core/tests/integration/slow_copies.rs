@@ -90,6 +90,29 @@ fn round_survives_a_page_that_takes_longer_to_apply_than_a_view_may_be_idle() {
 }
 
 #[test]
+fn round_slows_down_only_while_compactions_are_behind_and_still_ends() {
+    for (is_behind_at_first, stays_behind) in [(false, false), (true, false), (true, true)] {
+        let mut world = with_keys(1, 20 * ANTI_ENTROPY_WINDOW_RECORDS);
+        let old = world.keyspace(0);
+        let has_ended_after = |world: &mut SimulatedZones, is_behind, ms| {
+            for node in &world.nodes {
+                node.engine.set_compaction_behind(is_behind);
+            }
+            world.run(ms);
+            world.keyspace(0) != old
+        };
+        has_ended_after(&mut world, is_behind_at_first, 0);
+        request_alter(&mut world, change_to(Mode::Sync)).unwrap();
+
+        for is_behind in [is_behind_at_first, stays_behind] {
+            assert_eq!(has_ended_after(&mut world, is_behind, 7_000), !is_behind);
+        }
+        assert!(has_ended_after(&mut world, stays_behind, 30_000));
+        assert_eq!(world.script.rounds, 1);
+    }
+}
+
+#[test]
 fn relay_is_requested_for_lost_writes_but_not_for_those_that_wait_for_their_merge() {
     fn is_relay_request(envelope: &Envelope) -> bool {
         matches!(body(envelope), Some(ReplicationMessage::Subscribe { relay, .. }) if !relay.is_empty())

@@ -29,7 +29,7 @@ use crate::catalog::{Catalog, GroupRecord};
 use crate::consensus::{Group, Proposer};
 use crate::error::Error;
 use crate::ids::{GroupId, ReplicationEndpoint};
-use crate::limits::VIEW_LINGER_MS_MAX;
+use crate::limits::{ANTI_ENTROPY_PAUSE_MS, VIEW_LINGER_MS_MAX};
 use crate::log::command::{AntiEntropyJoinAtOp, Op};
 use crate::replication::ReplicationContext;
 use crate::replication::anti_entropy::completed_rounds::CompletedRounds;
@@ -75,6 +75,8 @@ struct AntiEntropyRound {
     phase: AntiEntropyPhase,
     ranges: RangeQueue,
     joins: JoinQueue,
+    /// The end of a pause in which no `joins` are proposed, because compactions are behind.
+    paused_until_ns: Option<u64>,
     /// Whether the request of the current phase is unsent, because `joins` is full.
     is_request_deferred: bool,
     /// When the last request was sent, or the last of the queued `joins` was proposed.
@@ -150,13 +152,20 @@ impl AntiEntropyRound {
     fn propose_ready(
         &mut self,
         proposer: &mut Proposer<'_>,
-        context: &ReplicationContext<'_>,
+        context: &mut ReplicationContext<'_>,
     ) -> bool {
+        if self.paused_until_ns > Some(context.now.mono_ns) {
+            return false;
+        }
+
         let mut has_proposed = false;
         while let Some(op) = self.joins.pop_ready() {
             proposer.enqueue(with_join_options(op, proposer.group(), self.side, context));
             has_proposed = true;
         }
+
+        self.paused_until_ns = (has_proposed && context.is_compaction_behind())
+            .then(|| context.now.after_ms(ANTI_ENTROPY_PAUSE_MS));
         has_proposed
     }
 }
@@ -242,6 +251,7 @@ impl AntiEntropyReceiver {
             phase: AntiEntropyPhase::Opening,
             ranges: RangeQueue::default(),
             joins: JoinQueue::default(),
+            paused_until_ns: None,
             is_request_deferred: false,
             requested_at: context.now,
             sent_at: context.now,
@@ -361,6 +371,12 @@ impl AntiEntropyReceiver {
             .and_then(|shard| shard.meta().anti_entropy.as_ref())
             .map(|compare| compare.source);
         self.cancel_if_peer_removed(proposer.group(), context.catalog);
+        // A paused round causes no turn after which it could continue.
+        let round = self.round.as_ref();
+        if round.is_some_and(|round| round.paused_until_ns.is_some()) {
+            self.advance_after_turn(proposer, receiver, context);
+        }
+
         let Some(round) = self.round.as_mut() else {
             // The log records only the zone. Any peer that holds the shard is equally suitable,
             // because the round uses a new view.
