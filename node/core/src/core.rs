@@ -21,9 +21,9 @@ use crate::api::request_origin::{RequestOrigin, Requester};
 use crate::catalog::Catalog;
 use crate::catalog::users::Users;
 use crate::config::CoreConfig;
+use crate::consensus::Proposer;
 use crate::consensus::commit_notify::PendingCommitNotices;
 use crate::consensus::raft_snapshot::send::SnapshotSenders;
-use crate::consensus::{Group, Proposer};
 use crate::error::{Error, OpenError};
 use crate::ids::{GroupId, KeyspaceId, NodeId, ReplicationEndpoint};
 use crate::limits::VIEWS_MAX;
@@ -328,8 +328,8 @@ impl Core {
     }
 
     /// Routes a replication message from a shard's group in another zone. The message is delivered
-    /// if this core leads the receiving group. Otherwise it is forwarded to the leader, at most
-    /// once.
+    /// if this core leads the receiving group, or has the view that it asks for. Otherwise it is
+    /// forwarded to the leader, at most once.
     fn route_replication(
         &mut self,
         to: ReplicationEndpoint,
@@ -347,11 +347,10 @@ impl Core {
             return;
         };
         let group = record.id;
-        if self
-            .groups
-            .group(group)
-            .is_some_and(Group::has_committed_in_term)
-        {
+        if self.groups.get(&group).is_some_and(|replica| {
+            replica.group.has_committed_in_term()
+                || replica.replication.has_view_for(&incoming.body)
+        }) {
             let is_full = self.node.is_disk_full()
                 || self
                     .groups

@@ -161,6 +161,10 @@ impl FeatureLevel {
     /// An alter copies keys without recording an op id for each.
     pub const INITIAL_COPY: Self = Self::CATALOG_SECTIONS;
 
+    /// A former leader keeps serving its anti-entropy views. Two nodes may then have views for one round, and
+    /// older receivers would accept pages from both.
+    pub const LASTING_VIEWS: Self = Self::CATALOG_SECTIONS;
+
     /// A shard stores the times of the writes that its outbox drops before every zone has them. Same
     /// level as `CATALOG_SECTIONS`.
     pub const TRIMMED_WRITES: Self = Self::CATALOG_SECTIONS;

@@ -18,7 +18,7 @@
 //! are peers (`split_peers`).
 //!
 //! All state here is volatile and belongs to a leader. It is dropped with the leadership, and
-//! rebuilt from version vectors.
+//! rebuilt from version vectors. Only the views that it has opened for anti-entropy stay.
 //!
 //! Invariants:
 //! * only effects that are applied and written are sent (they are sent after the core's write to
@@ -118,6 +118,7 @@ impl Replicator {
             // The group has changed its incarnation, so the subscribers, the effect cache and the
             // open views refer to writes by outdated dots.
             self.reset();
+            self.sender.views.clear();
             self.known.remove(previous);
         }
         self.sender.has_new_effects |= !applied.effects.is_empty();
@@ -131,13 +132,13 @@ impl Replicator {
         }
     }
 
-    /// Discards all state except the version vectors that other groups have reported.
+    /// Discards all state except the version vectors that other groups have reported, and the open
+    /// views. Both describe committed state, which a change of leader does not affect.
     pub(crate) fn reset(&mut self) {
-        let known = std::mem::take(&mut self.known);
-        *self = Self {
-            known,
-            ..Self::default()
-        };
+        let old = std::mem::take(self);
+        self.known = old.known;
+        self.sender.views = old.sender.views;
+        self.sender.views.retain(|_, view| view.outlasts_leader);
     }
 
     /// Handles proposals that Raft rejected: the replicated writes in them must be requested again.
@@ -148,7 +149,8 @@ impl Replicator {
         self.receiver.forget_proposed();
     }
 
-    /// Handles one replication message. Must be called only on a leader whose state is current.
+    /// Handles one replication message. Must be called only on a leader whose state is current, or if
+    /// [`Self::has_view_for`] holds.
     pub(crate) fn receive(
         &mut self,
         proposer: &mut Proposer<'_>,
@@ -211,7 +213,7 @@ impl Replicator {
             | ReplicationMessage::AntiEntropyLost { .. } => {
                 self.receiver.record_responder(from, reply_to, context.now);
                 let (anti_entropy, receiver) = (&mut self.anti_entropy, &mut self.receiver);
-                anti_entropy.handle_response(proposer, receiver, from, body, context);
+                anti_entropy.handle_response(proposer, receiver, (from, reply_to), body, context);
             }
             ReplicationMessage::AntiEntropyOpen { .. }
             | ReplicationMessage::AntiEntropyHashes { .. }
@@ -346,6 +348,9 @@ impl Replicator {
         proposer: &mut Proposer<'_>,
         context: &mut ReplicationContext<'_>,
     ) {
+        self.sender
+            .close_idle_views(context.now.earlier_by_ms(context.link_delays.longest_ms()));
+
         if !proposer.group().has_committed_in_term()
             || proposer.shard().is_none()
             || !can_send(proposer, context)
@@ -374,8 +379,6 @@ impl Replicator {
             .retry_or_resume(proposer, &mut self.receiver, context);
         self.anti_entropy
             .start_expiry_repair(proposer.group(), &mut self.receiver, context);
-        self.sender
-            .close_idle_views(context.now.earlier_by_ms(context.link_delays.longest_ms()));
         self.gc
             .collect_garbage(proposer, &mut self.known, &self.sender, context);
     }
@@ -398,6 +401,18 @@ impl Replicator {
     /// rounds.
     pub(crate) fn open_view_count(&self) -> usize {
         self.sender.views.len()
+    }
+
+    /// Returns whether `body` requests a page of a view that is open here.
+    pub(crate) fn has_view_for(&self, body: &ReplicationMessage) -> bool {
+        matches!(
+            body,
+            ReplicationMessage::AntiEntropyHashes { session, .. }
+            | ReplicationMessage::AntiEntropyCompareKeys { session, .. }
+            | ReplicationMessage::AntiEntropyFetch { session, .. }
+            | ReplicationMessage::AntiEntropyFetchOpIds { session, .. }
+                if self.sender.views.contains_key(session)
+        )
     }
 
     /// Returns the version vector that the group with this incarnation (writer id) is known to

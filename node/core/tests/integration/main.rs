@@ -21,6 +21,7 @@ mod cores;
 mod disk_full;
 mod disk_loss;
 mod expiry;
+mod interrupted_copies;
 mod lag;
 mod leases;
 mod log_retention;

@@ -16,7 +16,7 @@ use crate::three_zones::SimulatedZones;
 
 const LARGE_BYTES: usize = 10_000;
 
-fn with_keys(per_zone: usize, keys: usize) -> SimulatedZones {
+pub(crate) fn with_keys(per_zone: usize, keys: usize) -> SimulatedZones {
     with_policy_and_keys(Policy::default(), per_zone, keys)
 }
 
@@ -38,7 +38,7 @@ fn with_policy_and_keys(policy: Policy, per_zone: usize, keys: usize) -> Simulat
     world
 }
 
-const fn body(envelope: &Envelope) -> Option<&ReplicationMessage> {
+pub(crate) const fn body(envelope: &Envelope) -> Option<&ReplicationMessage> {
     if let PeerMessage::Replication { body, .. } = &envelope.message {
         Some(body)
     } else {
@@ -68,7 +68,7 @@ fn assert_retry_has_no_effect(world: &mut SimulatedZones, node: usize, put: Writ
     );
 }
 
-fn resume(world: &mut SimulatedZones) {
+pub(crate) fn resume(world: &mut SimulatedZones) {
     assert!(!world.intercepted.is_empty());
     world.script.delay_if = None;
     world.release(|_| true);

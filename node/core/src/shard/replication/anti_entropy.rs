@@ -13,7 +13,7 @@
 //!
 //! If a key's context exceeds the shard's received vector, its entire encoded sibling set is
 //! hashed. Such a context covers writes that have yet to arrive, and both zones must recognize
-//! them.
+//! them. The receiver counts the snapshot of its round as received.
 
 use std::ops::ControlFlow;
 
@@ -103,9 +103,9 @@ pub fn range_hashes_with_vector(
     Ok(HashPage { ranges, bytes })
 }
 
-/// Returns the hash of the range `[from, to)`. An empty `to` means the end of the shard.
+/// Returns the receiver's hash of the range `[from, to)`. An empty `to` means the end of the shard.
 pub fn range_hash(read: &dyn Read, group: GroupId, from: &[u8], to: &[u8]) -> Result<u128, Error> {
-    let received = load_received(read, group)?;
+    let received = load_received_after_round(read, group)?;
     let mut sum = 0_u128;
     versions::scan(
         read,
@@ -312,6 +312,22 @@ pub(super) fn load_received(read: &dyn Read, group: GroupId) -> Result<VersionVe
     Ok(load_meta(read, group)?
         .map(|meta| meta.received)
         .unwrap_or_default())
+}
+
+/// Returns the version vector that the shard has once its round ends. With the current vector, every
+/// key that an interrupted round has copied would differ from the sender's, and be copied again.
+pub(super) fn load_received_after_round(
+    read: &dyn Read,
+    group: GroupId,
+) -> Result<VersionVector, Error> {
+    let Some(mut meta) = load_meta(read, group)? else {
+        return Ok(VersionVector::new());
+    };
+
+    if let Some(round) = &meta.anti_entropy {
+        meta.received.join(&round.snapshot);
+    }
+    Ok(meta.received)
 }
 
 /// Returns the contribution of one key's stored record to the hash of its key range.

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use meridian_causal::VersionVector;
 use meridian_storage::Read;
 
-use super::anti_entropy::{key_hash, load_received, upper_bound};
+use super::anti_entropy::{key_hash, load_received, load_received_after_round, upper_bound};
 use crate::api::peer_message::{RangeKeyHashes, RangeStates};
 use crate::catalog::shard_split::KeyFilter;
 use crate::error::Error;
@@ -31,7 +31,7 @@ pub(crate) fn hash_keys(
     to: &Bytes,
     keys_max: usize,
 ) -> Result<(u128, RangeKeyHashes), Error> {
-    let received = load_received(read, group)?;
+    let received = load_received_after_round(read, group)?;
     let (mut sum, mut hashes, mut end) = (0_u128, Vec::new(), to.clone());
     let range = (from.as_ref(), upper_bound(to));
     versions::scan(read, group.into(), range, &mut |store_key, record| {

@@ -28,7 +28,7 @@ use crate::catalog::replication_peers::{find_peer, repair_sources};
 use crate::catalog::{Catalog, GroupRecord};
 use crate::consensus::{Group, Proposer};
 use crate::error::Error;
-use crate::ids::{GroupId, ReplicationEndpoint};
+use crate::ids::{GroupId, NodeId, ReplicationEndpoint};
 use crate::limits::{ANTI_ENTROPY_PAUSE_MS, VIEW_LINGER_MS_MAX};
 use crate::log::command::{AntiEntropyJoinAtOp, Op};
 use crate::replication::ReplicationContext;
@@ -58,6 +58,9 @@ const KEEP_ALIVE_MS: u64 = VIEW_LINGER_MS_MAX / 2;
 /// The number of times that a request is sent before the round restarts.
 const ATTEMPTS_MAX: u32 = 10;
 
+/// How many of those go to the node that has the view. The others look for a new leader in its zone.
+const VIEW_NODE_ATTEMPTS: u32 = 7;
+
 /// The receiving side of anti-entropy for one shard: the current round, the completed rounds, and
 /// the reasons to start one.
 #[derive(Default)]
@@ -72,6 +75,8 @@ pub(in crate::replication) struct AntiEntropyReceiver {
 struct AntiEntropyRound {
     side: ReplicationEndpoint,
     session: u64,
+    /// The node that has opened the view. It keeps serving it if it loses the leadership.
+    view_node: Option<NodeId>,
     phase: AntiEntropyPhase,
     ranges: RangeQueue,
     joins: JoinQueue,
@@ -95,10 +100,21 @@ impl AntiEntropyRound {
         context: &mut ReplicationContext<'_>,
     ) {
         self.sent_at = context.now;
-        let node = seed_node(context, id, self.side);
+        let view_node = self.view_node.filter(|node| {
+            self.attempts <= VIEW_NODE_ATTEMPTS && !context.routes.down.contains(node)
+        });
+        let node = seed_node(context, id, self.side).or(view_node);
         if let Some(node) = node.or_else(|| receiver.target_node(id, self.side, context)) {
             context.send(id, self.side, node, body);
         }
+    }
+
+    /// Returns whether `body` may be a response in this round. A repeated `AntiEntropyOpen` can open
+    /// views on two nodes, and the pages of the other one do not match the logged snapshot.
+    fn accepts(&self, side: ReplicationEndpoint, node: NodeId, body: &ReplicationMessage) -> bool {
+        let has_view = self.view_node.is_none_or(|view_node| view_node == node);
+        self.side == side
+            && (has_view || matches!(body, ReplicationMessage::AntiEntropyLost { .. }))
     }
 
     /// Returns whether the round waits for fetched data to be applied, and has no request in flight.
@@ -248,6 +264,7 @@ impl AntiEntropyReceiver {
         self.round = Some(AntiEntropyRound {
             side,
             session: context.rng.random(),
+            view_node: None,
             phase: AntiEntropyPhase::Opening,
             ranges: RangeQueue::default(),
             joins: JoinQueue::default(),

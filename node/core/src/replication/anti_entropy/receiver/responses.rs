@@ -6,26 +6,27 @@ use super::{AntiEntropyPhase, AntiEntropyReceiver, logged_snapshot};
 use crate::api::inputs_outputs::OperatorNotice;
 use crate::api::peer_message::{RangeStates, ReplicationMessage};
 use crate::consensus::{Group, Proposer};
-use crate::ids::ReplicationEndpoint;
+use crate::ids::{NodeId, ReplicationEndpoint};
 use crate::log::command::Op;
 use crate::replication::ReplicationContext;
 use crate::replication::receiver::EffectReceiver;
 use crate::shard::replication::{anti_entropy, key_comparison};
 
 impl AntiEntropyReceiver {
-    /// Handles an anti-entropy response, or a `NeedsAntiEntropy`, from the peer `side`.
+    /// Handles an anti-entropy response, or a `NeedsAntiEntropy`, from `node` of the peer `side`.
     pub(in crate::replication) fn handle_response(
         &mut self,
         proposer: &mut Proposer<'_>,
         receiver: &mut EffectReceiver,
-        side: ReplicationEndpoint,
+        (side, node): (ReplicationEndpoint, NodeId),
         body: ReplicationMessage,
         context: &mut ReplicationContext<'_>,
     ) {
         if self.try_start_or_skip(proposer.group(), receiver, side, &body, context) {
             return;
         }
-        let Some(round) = self.round.as_mut().filter(|round| round.side == side) else {
+        let round = self.round.as_mut();
+        let Some(round) = round.filter(|round| round.accepts(side, node, &body)) else {
             return;
         };
         round.joins.share = context.anti_entropy_share;
@@ -38,6 +39,7 @@ impl AntiEntropyReceiver {
                 },
                 AntiEntropyPhase::Opening,
             ) if id == session => {
+                round.view_node = Some(node);
                 round.phase = AntiEntropyPhase::Beginning(snapshot.clone());
                 receiver.forget_proposed();
                 proposer.enqueue(Op::AntiEntropyBegin {
