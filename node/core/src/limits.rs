@@ -260,7 +260,7 @@ pub const ANTI_ENTROPY_HASHED_BYTES_MAX: usize = 8 << 20;
 /// core.
 pub const ANTI_ENTROPY_FETCH_RANGES: usize = 4;
 
-/// Number of keys or op ids that an anti-entropy round may have proposed and not applied before it
+/// Number of keys that an anti-entropy round may have proposed and not applied before it
 /// waits. Applying them takes a few milliseconds, for which client requests are delayed.
 pub const ANTI_ENTROPY_WINDOW_RECORDS: usize = 256;
 
@@ -268,13 +268,17 @@ pub const ANTI_ENTROPY_WINDOW_RECORDS: usize = 256;
 /// otherwise stall all writes of the node. The round still ends if they never catch up.
 pub const ANTI_ENTROPY_PAUSE_MS: u64 = 500;
 
-/// Number of fetched and not yet proposed keys or op ids at which an anti-entropy round stops
+/// Number of fetched and not yet proposed keys at which an anti-entropy round stops
 /// fetching. It is one page of keys, so that the next page travels while this one is applied.
 pub const ANTI_ENTROPY_QUEUE_RECORDS: usize = ANTI_ENTROPY_FETCH_RANGES * ANTI_ENTROPY_RANGE_KEYS;
 
 /// Bytes that count as one record toward the two limits above, so that they also bound the memory
 /// that large values use.
 pub const ANTI_ENTROPY_BYTES_PER_RECORD: usize = 4 << 10;
+
+/// Op ids that count as one key toward those limits. Each key is a record of the store, whereas the op
+/// ids of a log entry share one.
+pub const ANTI_ENTROPY_OP_IDS_PER_RECORD: usize = 3;
 
 /// Number of anti-entropy rounds per core that get full pages and windows. More rounds divide that total.
 pub const ANTI_ENTROPY_FULL_SHARES: usize = 3;

@@ -92,7 +92,7 @@ fn round_survives_a_page_that_takes_longer_to_apply_than_a_view_may_be_idle() {
 #[test]
 fn round_slows_down_only_while_compactions_are_behind_and_still_ends() {
     for (is_behind_at_first, stays_behind) in [(false, false), (true, false), (true, true)] {
-        let mut world = with_keys(1, 20 * ANTI_ENTROPY_WINDOW_RECORDS);
+        let mut world = with_keys(1, 30 * ANTI_ENTROPY_WINDOW_RECORDS);
         let old = world.keyspace(0);
         let has_ended_after = |world: &mut SimulatedZones, is_behind, ms| {
             for node in &world.nodes {

@@ -15,7 +15,8 @@ use meridian_causal::VersionVector;
 
 use crate::api::peer_message::RangeStates;
 use crate::limits::{
-    ANTI_ENTROPY_BYTES_PER_RECORD, ANTI_ENTROPY_QUEUE_RECORDS, ANTI_ENTROPY_WINDOW_RECORDS,
+    ANTI_ENTROPY_BYTES_PER_RECORD, ANTI_ENTROPY_OP_IDS_PER_RECORD, ANTI_ENTROPY_QUEUE_RECORDS,
+    ANTI_ENTROPY_WINDOW_RECORDS,
 };
 use crate::log::command::Op;
 use crate::replication::work_share::WorkShare;
@@ -60,14 +61,15 @@ impl JoinQueue {
         floor_ms: u64,
         operations: &[(Bytes, Bytes)],
     ) {
-        let mut slices = slices(operations, self.window()).peekable();
+        let window = self.window() * ANTI_ENTROPY_OP_IDS_PER_RECORD;
+        let mut slices = slices(operations, window).peekable();
         while let Some(slice) = slices.next() {
             let op = Op::AntiEntropyOpIds {
                 snapshot: snapshot.clone(),
                 floor_ms: if slices.peek().is_none() { floor_ms } else { 0 },
                 operations: slice.to_vec(),
             };
-            self.push(op, slice.len());
+            self.push(op, slice.len().div_ceil(ANTI_ENTROPY_OP_IDS_PER_RECORD));
         }
     }
 
@@ -164,7 +166,8 @@ mod tests {
     #[test]
     fn op_id_floor_and_end_of_round_follow_all_op_ids() {
         let mut queue = JoinQueue::default();
-        queue.push_op_ids(&VersionVector::new(), 7, &records(WINDOW + 1, 1));
+        let op_ids = records(WINDOW * ANTI_ENTROPY_OP_IDS_PER_RECORD + 1, 1);
+        queue.push_op_ids(&VersionVector::new(), 7, &op_ids);
         queue.push_end(VersionVector::new());
         assert!(matches!(
             apply_all(&mut queue)[..],
