@@ -11,12 +11,16 @@
 //! disks and promotions are not planned, and may lose writes.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use meridian_causal::{Incarnation, VersionVector, ZoneId};
 use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_core::catalog::{Catalog, Keyspace, Mode};
+use meridian_core::config::BugSwitch;
 use meridian_core::ids::{KeyspaceId, ShardId};
+use meridian_core::scrub::comparison::{PageComparison, read_page};
+use meridian_core::store::keys::raft_log::RaftStateKey;
 use meridian_core::store::keys::{MirrorPointerKey, MirrorShardKey, ShardMetaKey, ShardPrefix};
 use meridian_storage::Read;
 
@@ -238,6 +242,7 @@ fn stored_writes(
         for store in stores() {
             let stored = match served {
                 Some(generation) => mirrored_writes(store, prefix, generation),
+                None if is_incomplete(store, prefix) => None,
                 None => ShardMetaKey::load_latest(store, prefix)
                     .ok()
                     .flatten()
@@ -248,6 +253,26 @@ fn stored_writes(
         writes
     };
     (0..shards).map(ShardId).map(of_shard).collect()
+}
+
+/// Returns whether the replica of a shard has only a part of a Raft snapshot. The version vector arrives
+/// with one of the pages, but no recovery can use the replica before the last one.
+fn is_incomplete(store: &dyn Read, prefix: ShardPrefix) -> bool {
+    let ((from, to), mut newest) = (RaftStateKey::all(), None);
+    let scanned = store.scan(&from, &to, &mut |key, _| {
+        let group = RaftStateKey::group(key).ok();
+        newest = group
+            .filter(|group| ShardPrefix::from(*group) == prefix)
+            .or(newest);
+        ControlFlow::Continue(())
+    });
+
+    scanned.is_ok()
+        && newest.is_some_and(|group| {
+            // The page starts after the simulator's keys, so that a damaged value does not count.
+            let page = PageComparison::new(group, vec![u8::MAX; 8], 1, BugSwitch::default());
+            matches!(read_page(store, page.next_reading().1), Ok(None))
+        })
 }
 
 fn served_generation(store: &dyn Read, keyspace: KeyspaceId) -> Option<u64> {
