@@ -40,19 +40,29 @@ rates() {
     done | awk -F '"' '$4 + 0 > 0 { printf "%.0f\n", $4 }' | sort -n | paste -s -d ' '
 }
 
+# serves_keys KEYS: succeeds if the node counts that many keys, and returns the last one.
+serves_keys() {
+    local value
+    value=$(redis-cli -h "$host" -p 7403 get "$(printf 'key:%012d' $(($1 - 1)))")
+    [[ ${#value} == 100 && $(redis-cli -h "$host" -p 7403 dbsize) == "$1" ]]
+}
+
 stored=0
 for keys in "${@:2}"; do
     import_keys "$stored" "$keys"
     stored=$keys
     await_compactions
 
+    # The tables that compactions have written are not in the block cache yet.
+    cold_gets=$(rates get "$keys" 300000)
     gets=$(rates get "$keys" 300000)
     puts=$(rates set "$keys" 100000)
-    echo "$keys keys: $gets gets and $puts puts per second"
+    echo "$keys keys: $cold_gets cold gets, $gets gets and $puts puts per second"
     print_usage 1 "$keys keys"
 
     kill_node 1
     started_ms=$(date +%s%3N)
     restart_node 1 "$host"
-    echo "$keys keys: ready $(($(date +%s%3N) - started_ms)) ms after a restart"
+    await n1 serves_keys "$keys"
+    echo "$keys keys: serving $(($(date +%s%3N) - started_ms)) ms after a restart"
 done
