@@ -1,5 +1,5 @@
-//! Measures one event-loop iteration (a turn) of a node's core state machine with 64 puts, on a
-//! single-node cluster and on both storage engines.
+//! Measures one turn of a node's core state machine with 64 puts, on a single-node cluster and on
+//! both storage engines.
 //!
 //! The benchmark runs the driver loop that the crate documentation of `meridian_core` describes. On
 //! RocksDB each batch is fsynced, as in a real node.

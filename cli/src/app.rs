@@ -149,8 +149,7 @@ impl<'a> App<'a> {
     }
 }
 
-/// The session token (for read-your-writes consistency) that a command starts with, and the file in
-/// which to save the updated token.
+/// The session token that a command starts with, and the file in which to save the updated token.
 pub(crate) struct CommandSession {
     pub(crate) token: SessionToken,
     file: Option<PathBuf>,

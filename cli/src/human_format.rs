@@ -148,8 +148,8 @@ pub(crate) fn bytes(bytes: u64) -> String {
     }
 }
 
-/// Formats a watch event on one line that ends with its revision (the token from which a watch can
-/// resume). A long value is truncated unless `full_value` is set.
+/// Formats a watch event on one line that ends with its revision. A long value is truncated unless
+/// `full_value` is set.
 pub(crate) fn event(event: &WatchEvent, full_value: bool) -> String {
     let chars_max = if full_value {
         usize::MAX
@@ -232,8 +232,7 @@ pub(crate) fn explanation(entry: &Entry) -> String {
     lines.chain(siblings(entry)).collect::<Vec<_>>().join("\n")
 }
 
-/// Formats the zone, age and write id (dot) of a key's only version, as a line to print below its
-/// value.
+/// Formats the zone, age and dot of a key's only version, as a line to print below its value.
 pub(crate) fn origin(versions: &Entry) -> String {
     let [only] = versions.siblings.as_slice() else {
         return String::new();
@@ -302,7 +301,7 @@ pub(crate) fn failure_reason(failed: &Failure) -> String {
 fn advice_for(error: &Error) -> &'static str {
     if error.reason() == reason::NOT_HOME_ZONE {
         "\nto read this zone's read-only copy, which may be a few seconds old, add --level eventual. \
-         To send reads and writes to the home (primary) zone, add --forward"
+         To send reads and writes to the home zone, add --forward"
     } else if error.reason() == reason::TXN_TOO_MANY_OPERATIONS {
         "\nto allow up to 4096, add --max-operations N"
     } else if error.reason() == reason::CORRUPTION {
@@ -377,8 +376,7 @@ pub(crate) fn mirror(keyspace: &str, zone: &admin::ZoneMirror) -> String {
     };
     let last_contact = match Duration::from_millis(zone.heard_ms) {
         _ if !zone.heard => {
-            "; this mirror has not yet contacted the current leader in the home (primary) zone"
-                .to_owned()
+            "; this mirror has not yet contacted the current leader in the home zone".to_owned()
         }
         ago if ago > RECENT_CONTACT_MAX => format!("; last contact {} ago", age(ago)),
         _ => String::new(),
@@ -542,7 +540,7 @@ mod tests {
         };
         assert_eq!(
             mirror("k", &zone),
-            "k in b: mirror state unknown; this mirror has not yet contacted the current leader in the home (primary) zone"
+            "k in b: mirror state unknown; this mirror has not yet contacted the current leader in the home zone"
         );
         zone.heard = true;
         assert_eq!(mirror("k", &zone), "k in b: no snapshot received yet");

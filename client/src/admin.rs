@@ -127,8 +127,8 @@ impl NodeAdmin {
         read returned = returned: ReturnedRequest => ReturnedResponse;
         /// Deletes a keyspace and its data.
         invoke keyspace_delete = keyspace_delete: KeyspaceDeleteRequest => KeyspaceDeleteResponse;
-        /// Allows a zone to grant leases (distributed locks) again after it has lost its disks, and
-        /// with them the record of who holds each lease.
+        /// Allows a zone to grant leases again after it has lost its disks, and with them the
+        /// record of who holds each lease.
         ///
         /// By calling this, the operator confirms that no client still holds one of the lost
         /// leases.

@@ -401,7 +401,7 @@ impl Client {
     }
 
     /// Returns the cluster's current time, in milliseconds since the Unix epoch. It is the
-    /// timestamp to use in an op id (the idempotency key of a write).
+    /// timestamp to use in an op id.
     ///
     /// The time comes from the first node that responds. Other zones are asked only for a `sync`
     /// keyspace.

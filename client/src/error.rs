@@ -395,7 +395,7 @@ impl Error {
     }
 
     /// Returns whether the same operation may succeed if it is retried later. A write should be
-    /// retried with the same op id (idempotency key).
+    /// retried with the same op id.
     pub fn is_retryable(&self) -> bool {
         self.0.retryable
     }

@@ -37,8 +37,8 @@ impl FailedAttempts {
         self.attempts.effect() == wire::Effect::Unknown
     }
 
-    /// Returns whether the operation should be sent again with the same op id (idempotency key).
-    /// `last` is the error of the latest attempt.
+    /// Returns whether the operation should be sent again with the same op id. `last` is the error
+    /// of the latest attempt.
     pub(crate) fn should_resend(&self, last: &Error) -> bool {
         self.attempts
             .should_resend(last.reason(), last.is_retryable())

@@ -78,8 +78,8 @@ pub struct Sibling {
     /// The unique id (dot) of the write that created this version, such as
     /// `us-east.94b1b405216a:2`.
     pub dot: String,
-    /// The unique ids (dots) of all writes that are merged into this version, or an empty list if
-    /// there is only one.
+    /// The dots of all writes that are merged into this version, or an empty list if there is only
+    /// one.
     ///
     /// Writes are merged when a retried write was applied in two zones, or when concurrent writes
     /// stored the same value.
@@ -187,7 +187,7 @@ fn staleness(ms: u64, unknown: bool) -> Option<Duration> {
 /// The acknowledgement of a write, with its id and the zones in which it is durable.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Receipt {
-    /// The unique id (dot) of the write, such as `us-east.94b1b405216a:2`.
+    /// The dot of the write, such as `us-east.94b1b405216a:2`.
     pub dot: String,
     /// The replication mode of the keyspace at the time of the write: `async`, `sync` or
     /// `snapshot`.
@@ -202,7 +202,7 @@ pub struct Receipt {
     /// The version of the keyspace's settings at the time of the write. Each `kv keyspace alter`
     /// increases it.
     pub epoch: u64,
-    /// The op id (idempotency key) of the write.
+    /// The op id of the write.
     pub op_id: Option<OpId>,
 }
 

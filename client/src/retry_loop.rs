@@ -214,8 +214,8 @@ impl<'a> RetryLoop<'a> {
         self.deadline.saturating_duration_since(Instant::now())
     }
 
-    /// Assigns an op id (idempotency key) to a write that has none. The id contains a timestamp,
-    /// which is obtained from `node`.
+    /// Assigns an op id to a write that has none. The id contains a timestamp, which is obtained
+    /// from `node`.
     async fn ensure_op_id(&mut self, node: &RouteNode, until: Instant) -> Result<(), Error> {
         if let Some(op_id) = op_id_mut(&mut self.operation)
             && op_id.is_none()
@@ -326,7 +326,7 @@ impl<'a> RetryLoop<'a> {
     }
 
     /// Returns the error to report to the caller after the last attempt has failed with `error`.
-    /// For a write, it includes the op id (idempotency key).
+    /// For a write, it includes the op id.
     fn finish(mut self, error: Error) -> Error {
         let op_id = op_id_mut(&mut self.operation)
             .and_then(|op_id| op_id.as_ref())
@@ -457,7 +457,7 @@ fn target_shard(operation: &Operation) -> Option<ShardRef<'_>> {
     }
 }
 
-/// Returns the field that holds a write's op id (idempotency key), or `None` for a read.
+/// Returns the field that holds a write's op id, or `None` for a read.
 fn op_id_mut(operation: &mut Operation) -> Option<&mut Option<wire::OpId>> {
     match operation {
         Operation::Put(put) => Some(&mut put.op_id),

@@ -1,5 +1,5 @@
-//! The tokens that nodes issue (causal contexts, session tokens and watch revisions), the
-//! idempotency keys of writes (op ids), and their text forms.
+//! The tokens that nodes issue (causal contexts, session tokens and watch revisions), op ids, and
+//! their text forms.
 //!
 //! The tokens are opaque to the client. Their text form is URL-safe base64.
 
@@ -17,7 +17,7 @@ use rand::{Rng as _, SeedableRng as _};
 use thiserror::Error;
 
 /// The error returned when a string cannot be parsed as a causal context, session token, watch
-/// revision or op id (idempotency key).
+/// revision or op id.
 #[derive(Clone, PartialEq, Eq, Error)]
 pub enum TokenError {
     /// The token is not URL-safe base64.
@@ -30,10 +30,10 @@ pub enum TokenError {
         .0.chars().count()
     )]
     NotBase64(String),
-    /// The string is not a valid op id (idempotency key), which is a Unix timestamp in
-    /// milliseconds, a hyphen and 32 hexadecimal digits.
+    /// The string is not a valid op id, which is a Unix timestamp in milliseconds, a hyphen and 32
+    /// hexadecimal digits.
     #[error(
-        "invalid op id (idempotency key) {0:?}: expected a Unix timestamp in milliseconds, a hyphen and 32 hexadecimal digits"
+        "invalid op id {0:?}: expected a Unix timestamp in milliseconds, a hyphen and 32 hexadecimal digits"
     )]
     NotOpId(String),
 }

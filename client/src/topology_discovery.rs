@@ -121,8 +121,7 @@ async fn fetch_data_zone_topology(
     match request.run(&addresses, false).await {
         Ok(topology) => Some(endpoints.apply_overrides(topology)),
         Err(error) => {
-            tracing::debug!(%error, "no node that stores data responded; using the cluster topology reported by a witness (a \
-                node that only votes and stores no keys)");
+            tracing::debug!(%error, "no node that stores data responded; using the cluster topology reported by a witness");
             None
         }
     }

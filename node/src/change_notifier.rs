@@ -1,8 +1,8 @@
 //! Wakes watchers when their shards change.
 //!
-//! After each turn (event loop iteration) is written to the store, the core thread reports the
-//! shards that changed. The woken watchers then read the changes from the store. Without any
-//! watchers, a turn costs one memory fence and one atomic load.
+//! After each turn is written to the store, the core thread reports the shards that changed. The
+//! woken watchers then read the changes from the store. Without any watchers, a turn costs one
+//! memory fence and one atomic load.
 //!
 //! Invariant: a watcher that registers before it reads the store misses no change. Either the read
 //! returns the change, or the watcher is woken.

@@ -1,5 +1,5 @@
 //! The clocks of this node: the monotonic clock, the wall clock that the nodes agree on (the
-//! cluster clock), and the clock that timestamps new op ids (the idempotency keys of writes).
+//! cluster clock), and the clock that timestamps new op ids.
 //!
 //! The logic is in `meridian_core::time::cluster_clock` and `op_id_clock`. This module supplies it
 //! with readings of the system clocks, and publishes the results so that many threads can read them
@@ -19,7 +19,7 @@ use rustix::time::{ClockId, clock_gettime};
 use tokio::sync::watch;
 
 /// A thread-safe source of monotonic time, of the wall-clock time that the nodes agree on, and of
-/// timestamps for op ids (the idempotency keys of writes).
+/// timestamps for op ids.
 #[derive(Debug)]
 pub(crate) struct Clock {
     start: Duration,
@@ -28,28 +28,26 @@ pub(crate) struct Clock {
     /// agree on).
     offset_ms: AtomicI64,
     is_certain: watch::Sender<bool>,
-    /// The offset from the monotonic clock to the largest timestamp observed in an op id (a write's
-    /// idempotency key). New op ids continue from that timestamp.
+    /// The offset from the monotonic clock to the largest timestamp observed in an op id. New op
+    /// ids continue from that timestamp.
     op_id_offset_ms: AtomicU64,
-    /// Signals that the clock that timestamps new op ids (idempotency keys) has jumped, so that
-    /// clients can be sent the new time.
+    /// Signals that the clock that timestamps new op ids has jumped, so that clients can be sent
+    /// the new time.
     jumped: watch::Sender<()>,
 }
 
 /// The two clock readings that are needed to process a client request: one to compute expiry times,
-/// and one to create and validate op ids (idempotency keys).
+/// and one to create and validate op ids.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct RequestTimes {
     /// The wall-clock time that the nodes agree on, in milliseconds since the Unix epoch.
     pub(crate) wall_ms: u64,
-    /// The timestamp for an op id (a write's idempotency key) that is created now. It can be ahead
-    /// of `wall_ms`.
+    /// The timestamp for an op id that is created now. It can be ahead of `wall_ms`.
     pub(crate) stamp_ms: u64,
 }
 
-/// Uses one wall-clock reading as both the current time and the timestamp for new op ids
-/// (idempotency keys). The two are equal as long as no op id has had a timestamp ahead of the wall
-/// clock.
+/// Uses one wall-clock reading as both the current time and the timestamp for new op ids. The two
+/// are equal as long as no op id has had a timestamp ahead of the wall clock.
 impl From<u64> for RequestTimes {
     fn from(wall_ms: u64) -> Self {
         Self {
@@ -63,8 +61,7 @@ impl From<u64> for RequestTimes {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct PeerClockReport {
     pub(crate) cluster: ClockReport,
-    /// The largest timestamp that the sender has observed in an op id (a write's idempotency key),
-    /// plus the time elapsed since.
+    /// The largest timestamp that the sender has observed in an op id, plus the time elapsed since.
     pub(crate) stamp_ms: u64,
 }
 
@@ -134,7 +131,7 @@ impl Clock {
         }
     }
 
-    /// Returns the timestamp for an op id (a write's idempotency key) that is created now.
+    /// Returns the timestamp for an op id that is created now.
     pub(crate) fn stamp_ms(&self) -> u64 {
         self.times().stamp_ms
     }
@@ -145,8 +142,8 @@ impl Clock {
         }
     }
 
-    /// Records the timestamp of an op id (a write's idempotency key) that this node applied or
-    /// another node observed, so that new op ids get larger timestamps.
+    /// Records the timestamp of an op id that this node applied or another node observed, so that
+    /// new op ids get larger timestamps.
     pub(crate) fn observe_stamp(&self, stamp_ms: u64) {
         let (now, before) = (self.now(), self.op_id_clock());
         let Some(after) = before.advanced_to(now, stamp_ms) else {
@@ -159,8 +156,8 @@ impl Clock {
         }
     }
 
-    /// Subscribes to jumps of the clock that timestamps op ids (idempotency keys). A request stream
-    /// that has sent its client the time of that clock uses this to send an update.
+    /// Subscribes to jumps of the clock that timestamps op ids. A request stream that has sent its
+    /// client the time of that clock uses this to send an update.
     pub(crate) fn watch_jumps(&self) -> watch::Receiver<()> {
         self.jumped.subscribe()
     }

@@ -1,6 +1,5 @@
-//! Sends requests to the cores (the per-thread state machines that run this node's replicas) and
-//! waits for all of their responses. Unary calls, scans, admin.v1 and the metrics endpoint use this
-//! module.
+//! Sends requests to the cores and waits for all of their responses. Unary calls, scans, admin.v1
+//! and the metrics endpoint use this module.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -32,8 +31,7 @@ use crate::usage::{PhaseTimer, RequestSource};
 /// thread reports an expired deadline only on its next timer tick.
 const DEADLINE_GRACE: Duration = Duration::from_secs(2);
 
-/// A request for a core (a per-thread state machine that runs replicas), with the keyspace and
-/// shard that determine which core receives it.
+/// A request for a core, with the keyspace and shard that determine which core receives it.
 #[derive(Debug)]
 pub(crate) struct CoreCall {
     pub(crate) kind: RequestKind,
@@ -59,8 +57,7 @@ pub(crate) struct CoreClient {
     pub(crate) shared: Arc<NodeState>,
     pub(crate) cores: Arc<Cores>,
     pub(crate) links: Arc<Links>,
-    /// A round-robin counter that selects the core thread on which the next view (a read-only
-    /// snapshot of a keyspace) is opened.
+    /// A round-robin counter that selects the core thread on which the next view is opened.
     pub(crate) round_robin: AtomicUsize,
 }
 
@@ -144,8 +141,8 @@ impl CoreClient {
         order_by_slot(done, 1).pop().unwrap_or(Err(TIMED_OUT))
     }
 
-    /// Returns the generation (numbered snapshot) that this node's mirror of `keyspace` currently
-    /// serves, or `None` if the node has no mirror of the keyspace.
+    /// Returns the generation that this node's mirror of `keyspace` currently serves, or `None` if
+    /// the node has no mirror of the keyspace.
     ///
     /// To read several shards consistently, call this first and then request that generation from
     /// each shard.

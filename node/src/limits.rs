@@ -43,8 +43,8 @@ pub(crate) const REDIS_ANSWER_ROUND_TRIPS: u32 = 12;
 /// but working disk, and by then clients with the default timeout have failed.
 pub(crate) const DISK_STALLED_AFTER: Duration = Duration::from_secs(5);
 
-/// Maximum amount by which the timestamp in a client's op id (a write's idempotency key) may be
-/// ahead of the timestamps that nodes issue.
+/// Maximum amount by which the timestamp in a client's op id may be ahead of the timestamps that
+/// nodes issue.
 ///
 /// Nodes continue from the largest timestamp that they have observed. Without this limit, one
 /// timestamp far in the future would soon make nodes reject, as too old, the op ids that other
@@ -99,12 +99,12 @@ pub(crate) const CORE_REQUESTS_MAX: usize = 16_384;
 pub(crate) const CORE_PEER_BYTES_MAX: usize = 32 << 20;
 
 /// Maximum number of inputs, such as requests and peer messages, that a core thread processes in
-/// one turn (event loop iteration). This bounds the delay until responses are sent.
+/// one turn. This bounds the delay until responses are sent.
 pub(crate) const TURN_INPUTS_MAX: usize = 2048;
 
-/// Maximum total size of the keys, values and messages that a core thread processes in one turn
-/// (event loop iteration). A single input always fits. A turn is written as one batch, and the
-/// store requires free disk space of several times the batch size.
+/// Maximum total size of the keys, values and messages that a core thread processes in one turn. A
+/// single input always fits. A turn is written as one batch, and the store requires free disk space
+/// of several times the batch size.
 pub(crate) const TURN_BYTES_MAX: usize = 1 << 20;
 
 /// The smallest memory limit with which a node is tested under load. A lower one causes a warning.
@@ -385,8 +385,7 @@ pub(crate) const WATCH_MESSAGES_MAX: usize = 8;
 /// A watcher that reads no message for this long while messages are queued for it is disconnected.
 pub(crate) const WATCH_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// If a watcher has been sent nothing for this long, the node sends it the current revision (the
-/// token from which a watch can resume).
+/// If a watcher has been sent nothing for this long, the node sends it the current revision.
 pub(crate) const WATCH_PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Timeout of a watch's read from another node's replica. It allows one replica to be unresponsive,
@@ -397,28 +396,27 @@ pub(crate) const WATCH_REMOTE_TIMEOUT: Duration = Duration::from_secs(3);
 /// the watcher.
 pub(crate) const WATCH_PAGE_CHANGES: u64 = 512;
 
-/// Maximum total size of the changes that a watcher examines in one read, per shard and incarnation
-/// (the id under which a zone numbers its writes). A single change always fits.
+/// Maximum total size of the changes that a watcher examines in one read, per shard and
+/// incarnation. A single change always fits.
 pub(crate) const WATCH_PAGE_BYTES: usize = 256 << 10;
 
 /// After this many changes to keys that a watcher does not watch, the node sends it the current
-/// revision (resume token), so that a resumed watch skips those changes.
+/// revision, so that a resumed watch skips those changes.
 pub(crate) const WATCH_SKIPPED_MAX: u64 = 16_384;
 
 /// The number of entries in a page of a scan whose client specifies no limit.
 pub(crate) const SCAN_LIMIT_DEFAULT: u32 = 100;
 
-/// The default combined rate limit, in bytes per second, for all parallel reads (keyspace scans
-/// that are split into parts) on one node. This uses about half of a CPU.
+/// The default combined rate limit, in bytes per second, for all parallel reads on one node. This
+/// uses about half of a CPU.
 pub(crate) const PARTS_BYTES_PER_S_DEFAULT: u64 = 32 << 20;
 
-/// The bytes that each key of a parallel read (a keyspace scan split into parts) is charged against
-/// the rate limit in addition to its size, because small keys take as much work as large ones.
+/// The bytes that each key of a parallel read is charged against the rate limit in addition to its
+/// size, because small keys take as much work as large ones.
 pub(crate) const PART_ROW_OVERHEAD_BYTES: usize = 64;
 
-/// Maximum number of pages that a node reads concurrently for parallel reads (keyspace scans that
-/// are split into parts). One page makes progress while the other waits for the disk or for another
-/// node.
+/// Maximum number of pages that a node reads concurrently for parallel reads. One page makes
+/// progress while the other waits for the disk or for another node.
 pub(crate) const PART_PAGES_MAX: usize = 2;
 
 /// Maximum time for which an invalidation poll (a client-side cache's long poll for changed keys)

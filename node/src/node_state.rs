@@ -1,5 +1,5 @@
-//! The state that all parts of the server share: the node's identity, the catalog (cluster
-//! metadata), the known Raft leaders, and the node's health.
+//! The state that all parts of the server share: the node's identity, the catalog, the known Raft
+//! leaders, and the node's health.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -181,8 +181,8 @@ impl NodeState {
         })
     }
 
-    /// Returns this node's copy of the catalog (the cluster metadata). Its revision number is 0
-    /// until the cluster has bootstrapped or has admitted the node.
+    /// Returns this node's copy of the catalog. Its revision number is 0 until the cluster has
+    /// bootstrapped or has admitted the node.
     pub(crate) fn catalog(&self) -> Arc<Catalog> {
         Arc::clone(&self.catalog.borrow())
     }
@@ -200,8 +200,7 @@ impl NodeState {
         self.zones.get(name).copied()
     }
 
-    /// Subscribes to changes of the catalog (the cluster metadata: zones, nodes, keyspaces and
-    /// shard placement).
+    /// Subscribes to changes of the catalog.
     pub(crate) fn watch_catalog(&self) -> watch::Receiver<Arc<Catalog>> {
         self.catalog.subscribe()
     }

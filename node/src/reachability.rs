@@ -77,8 +77,8 @@ impl Reachability {
     /// Returns the time since the last contact with `node` if it is unreachable, and `None`
     /// otherwise.
     ///
-    /// `level` is the feature level (protocol version) that the node announced, if it is connected.
-    /// It identifies nodes of the first release, which send no heartbeats.
+    /// `level` is the feature level that the node announced, if it is connected. It identifies
+    /// nodes of the first release, which send no heartbeats.
     pub(crate) fn unreachable_for(
         &self,
         node: NodeId,

@@ -3,7 +3,7 @@
 //!
 //! Invariant: once an attempt may have taken effect, no later failure proves that the operation had
 //! no effect. The earlier attempt may still be in flight, or its own locks may have caused the
-//! later rejection. Only a success under the same op id (idempotency key) resolves the outcome.
+//! later rejection. Only a success under the same op id resolves the outcome.
 
 use crate::kv::v1::Effect;
 
@@ -41,14 +41,13 @@ impl Attempts {
     }
 
     /// Returns whether the recorded attempts, taken together, applied the operation, did not, or
-    /// may have. The operation may be run again under a new op id (idempotency key) only if this is
-    /// [`Effect::None`].
+    /// may have. The operation may be run again under a new op id only if this is [`Effect::None`].
     pub const fn effect(self) -> Effect {
         self.effect
     }
 
-    /// Returns whether the operation should be sent again under the same op id (idempotency key),
-    /// given the reason and retryability of the last recorded failure.
+    /// Returns whether the operation should be sent again under the same op id, given the reason
+    /// and retryability of the last recorded failure.
     pub fn should_resend(self, reason: &str, is_retryable: bool) -> bool {
         match self.effect {
             Effect::None => is_retryable,
@@ -93,9 +92,9 @@ mod tests {
 
     const SEQUENCE_LENGTH: u32 = 6;
 
-    /// Simulates a transaction that restarts under a new op id (idempotency key) after a conflict.
-    /// Returns whether the client reports it as applied, and the number of op ids under which it
-    /// was applied. `last_attempt_only` injects the bug of ignoring all attempts but the last.
+    /// Simulates a transaction that restarts under a new op id after a conflict. Returns whether
+    /// the client reports it as applied, and the number of op ids under which it was applied.
+    /// `last_attempt_only` injects the bug of ignoring all attempts but the last.
     fn simulate(events: &[AttemptOutcome], last_attempt_only: bool) -> (Effect, u32) {
         let mut attempts = Attempts::default();
         let (mut op_id, mut applied) = (0, 0_u32);

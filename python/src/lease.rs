@@ -1,5 +1,4 @@
-//! A lease (a lock that expires unless it is renewed) that this process holds. `meridian.Lock`
-//! acquires and releases it.
+//! A lease that this process holds. `meridian.Lock` acquires and releases it.
 
 use std::sync::Mutex;
 use std::time::Duration;

@@ -14,7 +14,7 @@
 //!   it holds a lock.
 //! * Only Python's own threads call Python, so none does while the interpreter shuts down.
 //! * Every resource in a response is either handed to an owner or released. A cancelled call leaks
-//!   no lease and no view (read-only snapshot), and a cancelled iteration resumes where it stopped.
+//!   no lease and no view, and a cancelled iteration resumes where it stopped.
 //! * A forked process does not touch any object that its parent created. It opens its own
 //!   connections.
 //!

@@ -49,7 +49,7 @@ struct FeedState {
     source: tokio::sync::Mutex<FeedSource>,
     /// The received items and errors, in the order in which Python takes them.
     items: Mutex<VecDeque<Result<FeedItem, Error>>>,
-    /// The revision (resume token) from which a watch continues after all queued items.
+    /// The revision from which a watch continues after all queued items.
     revision: Mutex<Option<String>>,
     closed: watch::Sender<bool>,
 }
@@ -86,7 +86,7 @@ impl Feed {
     }
 
     /// Returns a stream of the changes to a key or a prefix, starting now or after the revision
-    /// (resume token) `after`.
+    /// `after`.
     #[staticmethod]
     fn changes(
         keyspace: &Keyspace,
@@ -137,8 +137,8 @@ impl Feed {
         }))
     }
 
-    /// Returns the revision (resume token) from which a watch continues after all received items,
-    /// or `None` if the watch has not started yet.
+    /// Returns the revision from which a watch continues after all received items, or `None` if the
+    /// watch has not started yet.
     #[getter]
     fn revision(&self) -> PyResult<Option<String>> {
         Ok(locked(&self.0.get()?.revision).clone())

@@ -15,7 +15,7 @@ use crate::runtime::ProcessLocal;
 
 type SharedView = Arc<meridian_client::View>;
 
-/// The Python handle to a view (a read-only snapshot of a keyspace). Dropping it closes the view.
+/// The Python handle to a view. Dropping it closes the view.
 #[pyclass(frozen, module = "meridian._native")]
 pub(crate) struct View {
     open: Mutex<Option<ProcessLocal<SharedView>>>,

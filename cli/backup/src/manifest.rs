@@ -82,8 +82,8 @@ pub struct KeyspaceManifest {
     /// Whether the keyspace assigns keys to shards by their hash tags.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub hash_tags: bool,
-    /// The time of the point-in-time snapshot (cut) that was backed up, in Unix milliseconds.
-    /// It is read before the snapshot is taken.
+    /// The time of the snapshot that was backed up, in Unix milliseconds. It is read before the
+    /// snapshot is taken.
     pub cut_time_ms: u64,
     /// A time after the snapshot was taken. Earlier releases did not record it.
     #[serde(default, skip_serializing_if = "Option::is_none")]

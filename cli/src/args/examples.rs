@@ -99,7 +99,7 @@ Examples:
   kv promote prices --zone eu-west --force
 
 The promoted mirror lacks the writes made after its last snapshot. They are recovered when the previous
-home (primary) zone reconnects, and `kv divergence` lists them. If the home zone is still reachable,
+home zone reconnects, and `kv divergence` lists them. If the home zone is still reachable,
 use `kv failover` instead, which loses no writes.";
 
 pub(super) const BACKUP: &str = "\

@@ -15,7 +15,7 @@ pub(crate) enum MirrorCommand {
         #[arg(value_name = "KEYSPACE", value_parser = parse::name)]
         name: Option<String>,
     },
-    /// Make a read-only mirror writable after the home (primary) zone is lost. Same as `kv promote`
+    /// Make a read-only mirror writable after the home zone is lost. Same as `kv promote`
     Promote(PromoteArgs),
     /// Take a snapshot now and wait until every mirror serves it
     Now {

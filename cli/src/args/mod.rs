@@ -249,8 +249,8 @@ pub(crate) enum ClusterCommand {
     /// Manage the read-only mirrors of a snapshot keyspace
     #[command(subcommand)]
     Mirror(MirrorCommand),
-    /// Change the home (primary) zone of a keyspace without data loss. In snapshot mode, the home zone is the only zone that accepts
-    /// writes. In sync mode, it hosts the Raft leaders
+    /// Change the home zone of a keyspace without data loss. In snapshot mode, the home zone is the only zone that accepts writes. In sync
+    /// mode, it hosts the Raft leaders
     #[command(after_help = examples::FAILOVER)]
     Failover {
         /// Keyspace to move
@@ -263,11 +263,11 @@ pub(crate) enum ClusterCommand {
         #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = parse::duration)]
         wait: Duration,
     },
-    /// Recover a snapshot keyspace after losing its home (primary) zone. A mirror (read-only copy in another zone) becomes writable and
-    /// continues from the last snapshot that it received
+    /// Recover a snapshot keyspace after losing its home zone. A mirror becomes writable and continues from the last snapshot that it
+    /// received
     Promote(PromoteArgs),
-    /// List the writes that are missing after `kv promote`. These are the writes that the old home (primary) zone had not replicated
-    /// to the new one. The list shows which of them have been recovered
+    /// List the writes that are missing after `kv promote`. These are the writes that the old home zone had not replicated to the new one.
+    /// The list shows which of them have been recovered
     Divergence(DivergenceArgs),
     /// Show the state of zones, nodes and keyspaces, and any problems
     Status,

@@ -178,7 +178,7 @@ pub(crate) struct RetireArgs {
     /// Zone to retire
     #[arg(value_parser = parse::name)]
     pub(crate) name: String,
-    /// Retire (permanently remove) the zone even if one of its nodes is reachable. Writes that the zone has not replicated are lost
+    /// Retire the zone even if one of its nodes is reachable. Writes that the zone has not replicated are lost
     #[arg(long)]
     pub(crate) force: bool,
     /// Maximum time to wait for the zone to be removed. After a timeout, the removal continues in the background

@@ -18,8 +18,7 @@ pub(crate) struct PromoteArgs {
     /// Mirror zone that becomes the new home zone
     #[arg(long, value_name = "ZONE", value_parser = parse::name, required_unless_present = "cancel")]
     pub(crate) zone: Option<String>,
-    /// Required for every promotion. Confirms that you accept the risk that the current home (primary) zone is still running and
-    /// accepting writes
+    /// Required for every promotion. Confirms that you accept the risk that the current home zone is still running and accepting writes
     #[arg(long, requires = "zone")]
     pub(crate) force: bool,
     /// Cancel a promotion that is still in progress
@@ -44,8 +43,8 @@ pub(crate) struct DivergenceArgs {
     /// List at most this many keys per shard. The reported counts of writes and keys are not affected
     #[arg(long, value_name = "KEYS")]
     pub(crate) limit: Option<u64>,
-    /// After `kv promote`, stop waiting for the old home (primary) zone to return with its unreplicated writes. Any writes not yet
-    /// recovered are lost permanently
+    /// After `kv promote`, stop waiting for the old home zone to return with its unreplicated writes. Any writes not yet recovered are lost
+    /// permanently
     #[arg(long, conflicts_with = "limit")]
     pub(crate) give_up: bool,
     #[command(flatten)]

@@ -62,7 +62,7 @@ pub(crate) struct PolicyArgs {
     /// Replication mode [default for a new keyspace: async]
     #[arg(long, value_enum)]
     pub(crate) mode: Option<Mode>,
-    /// Zones that store the keyspace [default for a new keyspace: all zones except witness (vote-only) zones]
+    /// Zones that store the keyspace [default for a new keyspace: all zones except witness zones]
     #[arg(long, value_name = "ZONE,...", value_delimiter = ',', value_parser = parse::name)]
     pub(crate) zones: Vec<String>,
     /// In sync mode with two zones, the witness zone that breaks ties and stores writes while one of them is down [default: the

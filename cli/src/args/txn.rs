@@ -44,7 +44,7 @@ A script has one operation per line, with shell-style quoting and # comments:
   With --read-only, all reads use one snapshot, conflicts cannot occur, and `commit` is optional.
 
 Exit code 6 means that the transaction may or may not have committed. The error includes the
-transaction's op id (idempotency key)."#;
+transaction's op id."#;
 
 #[derive(Clone, Debug, Default, Args)]
 #[command(after_long_help = SYNTAX_HELP)]

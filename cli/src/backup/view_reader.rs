@@ -12,8 +12,8 @@ use meridian_client::proto::admin::v1 as wire;
 use super::zone_nodes::{self, ZoneNodes};
 use crate::commands::keyspaces::request_name;
 
-/// Interval between the requests that keep a view (read snapshot) open. Nodes close a view that has
-/// not been used for 30 s.
+/// Interval between the requests that keep a view open. Nodes close a view that has not been used
+/// for 30 s.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Copy)]
@@ -25,8 +25,8 @@ pub(super) struct ViewReader<'a> {
 }
 
 impl ViewReader<'_> {
-    /// Requests one page of a shard's data from the view (read snapshot). The request also keeps
-    /// the view open for that shard.
+    /// Requests one page of a shard's data from the view. The request also keeps the view open for
+    /// that shard.
     pub(super) async fn read_page(
         &self,
         shard: u32,
@@ -76,8 +76,7 @@ impl ViewReader<'_> {
         page.await.map(|_page| ())
     }
 
-    /// Keeps the view (read snapshot) open by sending a periodic request for every shard. Never
-    /// returns.
+    /// Keeps the view open by sending a periodic request for every shard. Never returns.
     ///
     /// Errors are ignored: if the view is lost, the next read reports that.
     pub(super) async fn keep_open(&self, shards: u32) {

@@ -1,8 +1,8 @@
 //! The `kv` commands that operate on a running cluster.
 //!
 //! * Data: `keys`, `txn`, `locks` and `backup`.
-//! * Administration: `keyspaces`, `cluster`, `users` and `kubernetes`. They change the catalog (the
-//!   cluster metadata) through `control`.
+//! * Administration: `keyspaces`, `cluster`, `users` and `kubernetes`. They change the catalog
+//!   through `control`.
 //! * Monitoring: `status`, `usage`, `debug_bundle`, `lag` and `digest`. The last two query each zone through
 //!   `zone_query`.
 //! * Shared helpers: `confirm`, `signals`, `broken_pipe` and `process_tree`.

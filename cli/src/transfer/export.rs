@@ -427,7 +427,7 @@ fn data_loss_hints(format: ExportFormat, conflicts: u64, expiring: u64, maps: u6
              (use --format jsonl to preserve all conflicting values)"
         };
         hints.push(format!(
-            "{} conflicting values (siblings), and each value was exported as a separate record{warning}",
+            "{} conflicting values, and each value was exported as a separate record{warning}",
             human_format::pluralize(conflicts, "key has", "keys have")
         ));
     }

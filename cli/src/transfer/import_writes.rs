@@ -1,7 +1,7 @@
 //! Writes one imported record to the cluster, with retries.
 //!
-//! If the cluster is overloaded or the outcome is unknown, the write is retried with the same op id
-//! (idempotency key), so it cannot take effect twice.
+//! If the cluster is overloaded or the outcome is unknown, the write is retried with the same op
+//! id, so it cannot take effect twice.
 
 use std::time::{Duration, Instant, SystemTime};
 
@@ -221,8 +221,8 @@ impl PendingWrite {
         self.attempts < ATTEMPTS_MAX && is_congestion(error)
     }
 
-    /// Prepares a retry with the same op id (idempotency key), delayed by exponential backoff or by
-    /// the delay that `error` specifies, whichever is longer.
+    /// Prepares a retry with the same op id, delayed by exponential backoff or by the delay that
+    /// `error` specifies, whichever is longer.
     pub(super) fn into_retry(mut self, error: &Error) -> Self {
         self.op_id = error.op_id().or(self.op_id);
         let factor = 2_u32.saturating_pow(self.attempts.saturating_sub(1));

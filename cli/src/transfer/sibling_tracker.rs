@@ -1,4 +1,4 @@
-//! Preserves conflicting values (siblings) during an import.
+//! Preserves siblings during an import.
 //!
 //! A file can list several siblings of one key. This module chooses the write mode (`Intent`) of
 //! each record so that, together, they replace the key's existing value but not each other.

@@ -18,7 +18,7 @@ use crate::tokens_and_op_ids::OpId;
 pub(super) struct ReleaseOnDrop<'a> {
     client: &'a Client,
     name: &'a Bytes,
-    /// The op id (idempotency key) that identifies the lease's owner. `None` once disarmed.
+    /// The op id that identifies the lease's owner. `None` once disarmed.
     op_id: Option<OpId>,
 }
 

@@ -15,8 +15,8 @@ pub struct LeaseOptions {
     /// The maximum time to wait while another client holds the lease. With zero, the default, the
     /// call fails with `LEASE_HELD` immediately.
     pub wait: Duration,
-    /// The op id (idempotency key) of an earlier attempt to acquire the lease, which this call
-    /// retries. If `None`, the client generates one.
+    /// The op id of an earlier attempt to acquire the lease, which this call retries. If `None`,
+    /// the client generates one.
     pub op_id: Option<OpId>,
 }
 

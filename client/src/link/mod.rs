@@ -184,8 +184,8 @@ impl Link {
         crate::options::millis(self.created_at.elapsed())
     }
 
-    /// Returns the timestamp to put in a new op id (idempotency key): the time that the node last
-    /// reported, plus the time elapsed since.
+    /// Returns the timestamp to put in a new op id: the time that the node last reported, plus the
+    /// time elapsed since.
     pub(crate) async fn stamp_ms(&self, until: Instant) -> Result<u64, Error> {
         Ok(self.get_or_open_stream(until).await?.stamp_ms())
     }

@@ -68,7 +68,7 @@ struct SharedStreamState {
     in_flight: Mutex<InFlightOperations>,
     created_at: Instant,
     /// The offset that converts the milliseconds since `created_at` to the node's clock for op id
-    /// (idempotency key) timestamps.
+    /// timestamps.
     stamp_offset_ms: AtomicU64,
 }
 
@@ -117,7 +117,7 @@ pub(super) struct OperateStream {
 
 impl OperateStream {
     /// Opens the stream and waits for the node's first message, which contains the current
-    /// timestamp for new op ids (idempotency keys).
+    /// timestamp for new op ids.
     pub(super) async fn open(channel: AuthenticatedChannel) -> Result<Arc<Self>, Status> {
         let (queue, queued) = mpsc::unbounded_channel();
         let shared = Arc::new(SharedStreamState {

@@ -243,8 +243,8 @@ fn map_entry(key: Bytes, fields: BTreeMap<Bytes, Bytes>, expiry: Option<Expiry>)
     }
 }
 
-/// Builds the entry that a transaction sees when it reads its own buffered write. It has no dot
-/// (write id), because no node has applied it yet.
+/// Builds the entry that a transaction sees when it reads its own buffered write. It has no dot,
+/// because no node has applied it yet.
 pub(super) fn buffered_entry(key: Bytes, value: Option<Bytes>, expiry: Option<Expiry>) -> Entry {
     let sibling = |value| Sibling {
         value,

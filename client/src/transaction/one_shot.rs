@@ -239,7 +239,7 @@ impl Transaction {
         self
     }
 
-    /// Sets the op id (idempotency key), to retry an earlier transaction whose outcome is unknown.
+    /// Sets the op id, to retry an earlier transaction whose outcome is unknown.
     #[must_use]
     pub const fn op_id(mut self, op_id: OpId) -> Self {
         self.op_id = Some(op_id);

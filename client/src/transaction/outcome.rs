@@ -26,7 +26,7 @@ pub struct TransactionOutcome {
     /// Whether the transaction was committed by only a majority of zones because some were
     /// unavailable, although the keyspace normally waits for all of them (`--ack all`).
     pub degraded: bool,
-    /// The op id (idempotency key) of the transaction.
+    /// The op id of the transaction.
     pub op_id: Option<OpId>,
     /// Whether an earlier attempt had already been committed. The `results` are then those of that
     /// attempt.

@@ -19,15 +19,15 @@ use crate::entry::Entry;
 /// be delivered as an event.
 const NODE_LAG_MAX: Duration = Duration::from_secs(10);
 
-/// The write ids (dots) of the recently written entries that the initial scan delivered, by key.
-/// They identify watch events that would repeat those writes. A key is removed when a later change
-/// to it is delivered.
+/// The dots of the recently written entries that the initial scan delivered, by key. They identify
+/// watch events that would repeat those writes. A key is removed when a later change to it is
+/// delivered.
 #[derive(Debug, Default)]
 pub(super) struct WatchDedup(HashMap<Bytes, Vec<String>>);
 
 impl WatchDedup {
-    /// Remembers the write ids (dots) of a scanned entry, if it is so recent that the watch may
-    /// deliver the same writes again. `watch_age` is the time since the watch started.
+    /// Remembers the dots of a scanned entry, if it is so recent that the watch may deliver the
+    /// same writes again. `watch_age` is the time since the watch started.
     pub(super) fn record_entry(&mut self, entry: &Entry, watch_age: Duration) {
         let age_max = watch_age.saturating_add(NODE_LAG_MAX);
         let siblings = entry.siblings.iter();

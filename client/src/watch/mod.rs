@@ -175,8 +175,8 @@ impl Watch {
         self.has_received = false;
     }
 
-    /// Advances the watch's resume position (revision) to that of `batch`. Returns the batch unless
-    /// it has neither events nor a new revision.
+    /// Advances the watch's revision to that of `batch`. Returns the batch unless it has neither
+    /// events nor a new revision.
     fn accept_batch(&mut self, batch: WatchBatch) -> Option<WatchBatch> {
         let has_advanced = batch.revision != self.revision;
         // The first message of a stream counts as progress only if it changes the revision. Without

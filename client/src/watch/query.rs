@@ -1,5 +1,4 @@
-//! The parameters of a watch: the keys to observe, and the position in the stream of changes
-//! (revision) at which to start.
+//! The parameters of a watch: the keys to observe, and the revision at which to start.
 
 use bytes::Bytes;
 use meridian_proto::kv::v1 as wire;

@@ -1,10 +1,9 @@
 //! Implements `Keyspace::follow`, which delivers the current entries under a prefix and then their
 //! changes, without a gap.
 //!
-//! A watch is started first, to obtain a revision (a position in the zone's stream of changes). All
-//! entries are then read linearizably in the same zone, so they include every change up to that
-//! revision. Finally the watch resumes from the revision. Every change is thus part of an entry or
-//! is delivered after it.
+//! A watch is started first, to obtain a revision. All entries are then read linearizably in the
+//! same zone, so they include every change up to that revision. Finally the watch resumes from the
+//! revision. Every change is thus part of an entry or is delivered after it.
 //!
 //! If the zone no longer retains all changes since the revision, the consumer receives
 //! `Followed::Reset` and all entries are read again.

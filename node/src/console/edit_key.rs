@@ -23,8 +23,7 @@ use super::{encoding, resolve_conflicts};
 struct KeyEdit {
     keyspace: String,
     id: String,
-    /// The dots (unique write ids) of the key's versions that the console displayed, excluding
-    /// tombstones.
+    /// The dots of the key's versions that the console displayed, excluding tombstones.
     dots: Vec<String>,
     /// The new value, or `null` to delete the key. The field is required, so omitting it does not
     /// delete the key.

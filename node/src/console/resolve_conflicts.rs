@@ -127,8 +127,8 @@ impl ConsoleUser<'_> {
     }
 }
 
-/// Writes `resolved` to the key as a map, a delete or a plain value. All retries use the same op id
-/// (idempotency key), so the write takes effect at most once.
+/// Writes `resolved` to the key as a map, a delete or a plain value. All retries use the same op
+/// id, so the write takes effect at most once.
 pub(super) async fn write_key(
     user: &ConsoleUser<'_>,
     keyspace: &str,

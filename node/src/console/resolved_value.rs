@@ -13,8 +13,7 @@ use tonic::Status;
 /// A user's choice of how to resolve a conflict.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum ConflictResolution {
-    /// Keep the version that has this dot (unique write id), and discard the other displayed
-    /// versions.
+    /// Keep the version that has this dot, and discard the other displayed versions.
     Keep(String),
     /// Write a new value.
     Write(Bytes),

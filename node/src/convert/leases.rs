@@ -13,7 +13,7 @@ use crate::access::{Authorized, ProtectedResource};
 
 impl RequestScope<'_> {
     /// Validates and authorizes a request to acquire a lease, and returns it with the lease's
-    /// shard. `new_id` generates the op id (idempotency key) if the client sent none.
+    /// shard. `new_id` generates the op id if the client sent none.
     pub(crate) fn prepare_lease_acquire(
         &self,
         request: kv::LeaseAcquireRequest,

@@ -104,8 +104,8 @@ impl RequestScope<'_> {
         }
     }
 
-    /// Returns the consistency level for a read of `shard`. If the request has the token of a view
-    /// (a read-only snapshot), the read is served from that snapshot.
+    /// Returns the consistency level for a read of `shard`. If the request has the token of a view,
+    /// the read is served from that snapshot.
     fn level_for_get(&self, get: &kv::Get, shard: ShardId) -> Result<ReadLevel, ApiError> {
         if get.view.is_empty() {
             let level = self.resolve_read_level(get.level, get.stamped)?;
@@ -128,8 +128,7 @@ impl RequestScope<'_> {
         Ok(level)
     }
 
-    /// Validates and authorizes a put. `new_id` generates the op id (idempotency key) if the client
-    /// sent none.
+    /// Validates and authorizes a put. `new_id` generates the op id if the client sent none.
     pub(crate) fn prepare_put(
         &self,
         put: kv::Put,
@@ -335,7 +334,7 @@ impl RequestScope<'_> {
         let ahead_ms = op_id.stamp_ms.saturating_sub(self.times.stamp_ms);
         if ahead_ms > OP_ID_AHEAD_MS_MAX {
             let message = format!(
-                "the timestamp in the op id (idempotency key) is {ahead_ms} ms in the future, and the limit is {OP_ID_AHEAD_MS_MAX} \
+                "the timestamp in the op id is {ahead_ms} ms in the future, and the limit is {OP_ID_AHEAD_MS_MAX} \
                  ms; check the client's clock"
             );
             return Err(ApiError::invalid("BAD_OP_ID", message));
@@ -421,7 +420,7 @@ fn op_id_from_wire(op_id: &kv::OpId) -> Result<OpId, ApiError> {
         ApiError::invalid(
             "BAD_OP_ID",
             format!(
-                "the `id` field of an op id (idempotency key) must be 16 bytes long, not {}",
+                "the `id` field of an op id must be 16 bytes long, not {}",
                 op_id.id.len()
             ),
         )
@@ -488,8 +487,7 @@ pub(crate) fn check_stamped(stamped: bool, level: ReadLevel) -> Result<(), ApiEr
     }
 }
 
-/// Checks that a client's session token (its record of the writes that it has seen) is within the
-/// size limit.
+/// Checks that a client's session token is within the size limit.
 pub(crate) fn check_session(session: &[u8]) -> Result<(), ApiError> {
     if session.len() > SESSION_SIZE_BYTES_MAX {
         return Err(ApiError::too_large(

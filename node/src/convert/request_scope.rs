@@ -40,7 +40,7 @@ pub(crate) struct PreparedRequest {
     pub(crate) level: ReadLevel,
     /// Whether the read returns all versions, regardless of the keyspace's conflict policy.
     pub(crate) all_versions: bool,
-    /// The op id (idempotency key) of the operation, if it is a write.
+    /// The op id of the operation, if it is a write.
     pub(crate) op_id: Option<OpId>,
     /// If the operation is a transaction, the keys that its actions read or write.
     pub(crate) action_keys: Option<Box<ActionKeys>>,

@@ -1,5 +1,4 @@
-//! Converts the results that a core (the state machine that runs shard replicas) returns to
-//! responses of the client API.
+//! Converts the results that a core returns to responses of the client API.
 
 use az::SaturatingAs;
 use bytes::Bytes;
@@ -20,12 +19,11 @@ pub(crate) struct ResponseMeta {
     /// The node that served the request. `None` if the client's gRPC stream reports the node, so
     /// that individual responses omit it.
     pub(crate) served_by: Option<kv::ServedBy>,
-    /// The timestamp that the client should put into new op ids (idempotency keys for writes). 0 if
-    /// the client's gRPC stream reports it, so that individual responses omit it.
+    /// The timestamp that the client should put into new op ids. 0 if the client's gRPC stream
+    /// reports it, so that individual responses omit it.
     pub(crate) stamp_ms: u64,
     pub(crate) session: Bytes,
-    /// Identifies the snapshot from which the read was served, if a mirror (a read-only copy of the
-    /// keyspace) served it.
+    /// Identifies the snapshot from which the read was served, if a mirror served it.
     pub(crate) mirror: Option<MirrorReadInfo>,
 }
 
@@ -104,8 +102,7 @@ impl RequestScope<'_> {
         }
     }
 
-    /// Builds the receipt (the acknowledgment to the client) for a write that is on disk in
-    /// `zones`.
+    /// Builds the receipt for a write that is on disk in `zones`.
     pub(super) fn receipt(&self, dot: Option<Dot>, zones: Vec<String>, op_id: OpId) -> kv::Receipt {
         kv::Receipt {
             dot: dot.map(|dot| self.dot_to_wire(dot)),
@@ -118,8 +115,7 @@ impl RequestScope<'_> {
         }
     }
 
-    /// Returns the write level (one zone, several zones or all) that a write has reached when it is
-    /// on disk in `zones` zones.
+    /// Returns the write level that a write has reached when it is on disk in `zones` zones.
     fn level_reached(&self, zones: usize) -> kv::WriteLevel {
         use kv::write_level::Kind;
         let count = zones.saturating_as::<u32>();
@@ -173,7 +169,7 @@ impl RequestScope<'_> {
     }
 
     /// Converts one version of a key to a single sibling on the wire. A version stands for one or
-    /// more equal writes, each identified by a dot (a unique write id).
+    /// more equal writes, each identified by a dot.
     fn sibling_to_wire(&self, version: &GroupedVersion<'_>) -> Option<kv::Sibling> {
         let newest = version.newest()?;
         let dots: Vec<Dot> = version.dots().collect();
@@ -238,8 +234,7 @@ impl RequestScope<'_> {
     }
 }
 
-/// Converts the sequence number (generation) and time of the snapshot from which a mirror served a
-/// read.
+/// Converts the generation and time of the snapshot from which a mirror served a read.
 pub(crate) const fn mirror_to_wire(stamp: MirrorReadInfo) -> kv::MirrorStamp {
     kv::MirrorStamp {
         generation: stamp.generation,

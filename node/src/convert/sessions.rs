@@ -117,8 +117,7 @@ impl RequestScope<'_> {
     }
 
     /// Encodes `session` as the authenticated token for the client's next request. If it exceeds
-    /// the size limit, the entries of incarnations (writer ids) that no Raft group uses any more
-    /// are dropped.
+    /// the size limit, the entries of incarnations that no Raft group uses any more are dropped.
     fn seal_session(&self, mut session: SessionVector) -> Bytes {
         let (key, scope) = (self.token_key(), self.token_scope());
         let token = session.seal(&key, scope);
@@ -170,8 +169,8 @@ impl RequestScope<'_> {
         })
     }
 
-    /// Converts `context` to a version vector, capping the counters of retired (permanently
-    /// removed) zones at their values in `received`.
+    /// Converts `context` to a version vector, capping the counters of retired zones at their
+    /// values in `received`.
     ///
     /// A context can contain writes that were lost with their zone, if a client read them there and
     /// then wrote in another zone. A session that merely encounters that context has not observed

@@ -30,8 +30,7 @@ pub(crate) fn seal(catalog: &Catalog, view: &ViewHandle) -> Bytes {
     token.into()
 }
 
-/// Decodes the view (read-only snapshot) that `token` refers to. Fails unless this cluster issued
-/// the token.
+/// Decodes the view that `token` refers to. Fails unless this cluster issued the token.
 pub(crate) fn open(catalog: &Catalog, token: &[u8]) -> Result<ViewHandle, ApiError> {
     let (version, rest) = token.split_first().ok_or_else(bad_token)?;
     let (claimed, body) = rest
@@ -49,8 +48,8 @@ pub(crate) fn open(catalog: &Catalog, token: &[u8]) -> Result<ViewHandle, ApiErr
 }
 
 impl RequestScope<'_> {
-    /// Decodes the view (read-only snapshot) that `token` refers to, and checks that it belongs to
-    /// this keyspace and covers all of its shards.
+    /// Decodes the view that `token` refers to, and checks that it belongs to this keyspace and
+    /// covers all of its shards.
     pub(crate) fn open_view_token(&self, token: &[u8]) -> Result<ViewHandle, ApiError> {
         let view = open(self.catalog, token)?;
         let covers_all_shards = view.pins.len() == usize::from(self.keyspace.shards);
@@ -83,7 +82,7 @@ fn compute_mac(catalog: &Catalog, body: &[u8]) -> [u8; MAC_BYTES] {
 fn bad_token() -> ApiError {
     ApiError::invalid(
         "BAD_TOKEN",
-        "the token of the read view (a read-only snapshot) was not issued for this keyspace",
+        "the token of the read view was not issued for this keyspace",
     )
 }
 

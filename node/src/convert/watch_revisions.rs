@@ -64,12 +64,12 @@ pub(crate) fn open(
     let revision = verify_and_decode(scope, token)?;
     if revision.zone != zone.0 {
         return Err(bad_token(
-            "the watch revision (resume token) was issued in another zone and is valid only there",
+            "the watch revision was issued in another zone and is valid only there",
         ));
     }
     if KeyspaceId(revision.lineage) != scope.keyspace.lineage {
         return Err(bad_token(
-            "the watch revision (resume token) was issued for another keyspace",
+            "the watch revision was issued for another keyspace",
         ));
     }
     if KeyspaceId(revision.keyspace) != scope.keyspace.id {
@@ -91,15 +91,14 @@ pub(crate) fn open(
     let found: Option<ShardPositions> = shards.into_iter().map(lookup).collect();
     found.ok_or_else(|| {
         bad_token(
-            "cannot resume the watch: the revision (resume token) was issued for a watch on other keys and does not cover all the \
+            "cannot resume the watch: the revision was issued for a watch on other keys and does not cover all the \
              keys of this watch",
         )
     })
 }
 
 fn verify_and_decode(scope: &RequestScope<'_>, token: &[u8]) -> Result<RevisionPayload, ApiError> {
-    let not_issued_here =
-        || bad_token("the watch revision (resume token) was not issued by this cluster");
+    let not_issued_here = || bad_token("the watch revision was not issued by this cluster");
     let (version, rest) = token.split_first().ok_or_else(not_issued_here)?;
     let (claimed, body) = rest
         .split_first_chunk::<MAC_BYTES>()

@@ -57,16 +57,15 @@ pub enum CoreStartError {
     },
 }
 
-/// One core (the state machine that runs a share of the node's replicas) and all of the state that
-/// its thread uses.
+/// One core and all of the state that its thread uses.
 pub(super) struct CoreThread {
     pub(super) index: u64,
     pub(super) core: Core,
     pub(super) engine: Arc<dyn Engine>,
     pub(super) inbox: Receiver<InboxItem>,
     pub(super) depth: Arc<InboxDepth>,
-    /// The inboxes of the node's other cores, to which the first core broadcasts the catalog (the
-    /// cluster's metadata). This is empty except on the first core.
+    /// The inboxes of the node's other cores, to which the first core broadcasts the catalog. This
+    /// is empty except on the first core.
     pub(super) other_inboxes: Vec<Inbox>,
     /// The handle to all cores of the node, including this one. It is weak so that the threads exit
     /// when the last strong reference is dropped.
@@ -94,7 +93,7 @@ pub(super) struct CoreThread {
     tick: Duration,
 }
 
-/// The amount of input that has been collected for one turn (iteration) of the event loop.
+/// The amount of input that has been collected for one turn of the event loop.
 #[derive(Clone, Copy, Debug, Default)]
 struct TurnInputSize {
     inputs: usize,
@@ -118,9 +117,9 @@ impl TurnInputSize {
     }
 }
 
-/// Maximum number of consecutive turns (event loop iterations, each with one write to the store)
-/// before the core receives new inputs. The first turn writes the Raft log, and the second applies
-/// the entries that this committed, if any, so that no response waits for the disk twice.
+/// Maximum number of consecutive turns before the core receives new inputs. The first turn writes
+/// the Raft log, and the second applies the entries that this committed, if any, so that no
+/// response waits for the disk twice.
 const TURNS_MAX: usize = 2;
 
 /// Whether the event loop continues or stops.
@@ -209,7 +208,7 @@ fn open(
 }
 
 /// Gives the first core the inboxes of the others, and publishes the state that it loaded from
-/// disk, including the catalog (the cluster's metadata).
+/// disk, including the catalog.
 fn init_first_core(threads: &mut [CoreThread], inboxes: &[Inbox]) {
     let Some(first) = threads.first_mut() else {
         return;
@@ -566,8 +565,8 @@ impl CoreThread {
         }
     }
 
-    /// Publishes the catalog (the cluster's metadata) to the other cores, the links to peers and
-    /// the services. Only the first core does this.
+    /// Publishes the catalog to the other cores, the links to peers and the services. Only the
+    /// first core does this.
     pub(super) fn publish_catalog(&self, catalog: Arc<Catalog>) {
         if self.index > 0 {
             return;

@@ -344,7 +344,7 @@ impl Cores {
     }
 }
 
-/// Splits requests into chunks that each fit into one turn (one iteration of a core's event loop).
+/// Splits requests into chunks that each fit into one turn.
 fn split_into_turns(submissions: Vec<CoreSubmission>) -> Vec<Vec<CoreSubmission>> {
     let mut chunks = Vec::new();
     let mut chunk = Vec::new();

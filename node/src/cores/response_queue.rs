@@ -37,7 +37,7 @@ pub(crate) enum RequestKind {
     Transact,
     /// One shard's part of a check that a transaction's reads are still current.
     Validate,
-    /// Opening or closing a view (a read-only snapshot of a keyspace).
+    /// Opening or closing a view.
     View,
     /// Any lease operation.
     Lease,

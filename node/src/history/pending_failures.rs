@@ -2,8 +2,8 @@
 //!
 //! A node sees attempts, not requests. It keeps a failed attempt for [`RETRY_WINDOW`], and counts it as
 //! a retry if another attempt of the same request completes in that time. A write is recognized by its
-//! op id (idempotency key), and a read by its key. A request that a client tries on several nodes
-//! counts on each node on which it failed.
+//! op id, and a read by its key. A request that a client tries on several nodes counts on each node
+//! on which it failed.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};

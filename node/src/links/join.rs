@@ -104,7 +104,7 @@ impl PeerService {
         });
         if catalog.level < FeatureLevel::MEMBERS {
             return Err(Status::unavailable(
-                "nodes cannot join until the cluster has raised its feature level (the cluster-wide format version). Wait for that to \
+                "nodes cannot join until the cluster has raised its feature level. Wait for that to \
                  happen automatically, or run: kv upgrade finish",
             ));
         }

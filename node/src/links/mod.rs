@@ -165,8 +165,8 @@ impl Links {
 
     /// Returns the address that an unknown peer reports in its handshake.
     ///
-    /// The report is trusted only while this node is joining and has no catalog (cluster metadata)
-    /// of its own. The current leader may have been added after this node received the member list.
+    /// The report is trusted only while this node is joining and has no catalog of its own. The
+    /// current leader may have been added after this node received the member list.
     fn address_from_handshake(
         &self,
         handshake: &Handshake,

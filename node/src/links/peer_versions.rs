@@ -1,6 +1,6 @@
 //! Tracks the version information that each peer announced, for as long as its incoming link is
-//! open: the highest feature level (format version) that it supports, and whether it requires
-//! upgrades to be finished manually.
+//! open: the highest feature level that it supports, and whether it requires upgrades to be
+//! finished manually.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -55,7 +55,7 @@ impl PeerVersions {
         }
     }
 
-    /// Returns the highest feature level (format version) that each connected peer supports.
+    /// Returns the highest feature level that each connected peer supports.
     pub(crate) fn levels(&self) -> BTreeMap<NodeId, FeatureLevel> {
         let state = self.lock();
         let links = state.links.iter();

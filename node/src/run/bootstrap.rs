@@ -1,9 +1,9 @@
 //! Delays client access until the bootstrap of a new cluster has finished.
 //!
-//! A new cluster starts at the lowest feature level (the cluster-wide version that enables
-//! features), and raises the level shortly afterwards. In between, it would reject all newer
-//! features with an error about an unfinished upgrade. An initial member therefore does not present
-//! itself to clients as a member until the level has been raised.
+//! A new cluster starts at the lowest feature level, and raises the level shortly afterwards. In
+//! between, it would reject all newer features with an error about an unfinished upgrade. An
+//! initial member therefore does not present itself to clients as a member until the level has been
+//! raised.
 
 use std::time::Duration;
 
@@ -12,9 +12,8 @@ use tokio::time::{Instant, sleep};
 
 use crate::core_client::CoreClient;
 
-/// How long a node waits for a new cluster to raise its feature level (the cluster-wide version
-/// that enables features). A node that fails during the bootstrap blocks the raise, and the other
-/// nodes then serve at the lowest level.
+/// How long a node waits for a new cluster to raise its feature level. A node that fails during the
+/// bootstrap blocks the raise, and the other nodes then serve at the lowest level.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The interval between checks of the bootstrap's progress.
@@ -39,9 +38,8 @@ pub(super) async fn finish(calls: &CoreClient) {
     shared.end_bootstrap();
 }
 
-/// Returns whether a new cluster is about to raise its feature level (the cluster-wide version that
-/// enables features) from the initial one. Applies to a node that started with an empty store or
-/// during an unfinished bootstrap.
+/// Returns whether a new cluster is about to raise its feature level from the initial one. Applies
+/// to a node that started with an empty store or during an unfinished bootstrap.
 fn is_raise_imminent(
     level: FeatureLevel,
     own: VersionAnnouncement,

@@ -39,7 +39,7 @@ const RESERVE_DIVISOR: u64 = 8;
 
 /// The disk space set aside for writes that were already under way when the full disk was detected.
 /// The engine requires eight times the size of a batch, and a batch can hold the writes of up to
-/// four turns (iterations of a core's event loop).
+/// four turns.
 const IN_FLIGHT_BYTES: u64 = 32 << 20;
 
 /// The least space between the pause of copies and the rejection of puts. The pages that are under

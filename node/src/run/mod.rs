@@ -87,7 +87,7 @@ pub enum RunError {
     /// The store could not be opened.
     #[error("cannot open the store: {0}{advice}", advice = advice(.0))]
     Store(#[from] StorageError),
-    /// One of the cores (the state machines that run this node's replicas) failed to start.
+    /// One of the cores failed to start.
     #[error(transparent)]
     Core(#[from] CoreStartError),
     /// A listen address could not be bound.
@@ -149,8 +149,8 @@ struct BoundListeners {
     console: Option<LimitedListener>,
 }
 
-/// The running parts of a node: the storage engine, the threads of the cores (the state machines
-/// that run its replicas), and the handle that sends requests to them.
+/// The running parts of a node: the storage engine, the threads of the cores, and the handle that
+/// sends requests to them.
 struct RunningNode {
     calls: Arc<CoreClient>,
     engine: Arc<dyn Engine>,
@@ -415,8 +415,7 @@ impl RunningNode {
     }
 }
 
-/// Builds the configuration of one core (a state machine that runs a share of this node's
-/// replicas). Its random seed is generated afresh on every start.
+/// Builds the configuration of one core. Its random seed is generated afresh on every start.
 fn core_config(config: &NodeConfig, index: u32) -> Result<CoreConfig, RunError> {
     let mut entropy = [0; 32];
     getrandom::fill(&mut entropy).map_err(|error| RunError::System {

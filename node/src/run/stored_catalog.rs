@@ -1,6 +1,5 @@
-//! Reads this node's zone and bootstrap state from its stored catalog (the cluster metadata) at
-//! startup. The catalog overrides the cluster configuration file, because a node can never change
-//! its zone.
+//! Reads this node's zone and bootstrap state from its stored catalog at startup. The catalog
+//! overrides the cluster configuration file, because a node can never change its zone.
 
 use meridian_causal::ZoneId;
 use meridian_core::catalog::feature_level::FeatureLevel;
@@ -38,8 +37,8 @@ pub(super) fn apply_stored_zone(mut config: NodeConfig, engine: &dyn Engine) -> 
 }
 
 /// Returns whether this node has yet to complete the bootstrap of a cluster. That is the case if
-/// its store has no catalog (cluster metadata), or has the catalog of a bootstrap by this release
-/// that was interrupted before the feature level was raised.
+/// its store has no catalog, or has the catalog of a bootstrap by this release that was interrupted
+/// before the feature level was raised.
 ///
 /// An unreadable catalog is reported later, when the cores open the store.
 pub(super) fn is_bootstrapping(engine: &dyn Engine, level: FeatureLevel) -> bool {

@@ -1,8 +1,7 @@
 //! The gRPC services that clients and operators call.
 //!
 //! The services store no data and make no replication decisions. They validate and authorize a
-//! call, submit its operations to the cores (the state machines that run this node's replicas), and
-//! encode the results with `convert`.
+//! call, submit its operations to the cores, and encode the results with `convert`.
 //!
 //! * `client_api`: the `Kv` service, which the Redis front end also calls in process.
 //! * `watch`: the `Watch` RPC of the `Kv` service.

@@ -330,8 +330,8 @@ impl Cluster {
         }
     }
 
-    /// Retries a write until it is acknowledged. All attempts have the same op id (idempotency
-    /// key), so it is applied only once.
+    /// Retries a write until it is acknowledged. All attempts have the same op id, so it is applied
+    /// only once.
     pub(crate) async fn put_until_acknowledged(&self, index: usize, key: &str, value: &str) {
         let op_id = kv::OpId {
             stamp_ms: self.stamp(index).await,

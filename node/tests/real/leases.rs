@@ -39,8 +39,7 @@ impl Cluster {
         Ok(response.into_inner().lease.unwrap())
     }
 
-    /// Repeats a request for a lease, with the same op id (idempotency key), until the lease is
-    /// granted.
+    /// Repeats a request for a lease, with the same op id, until the lease is granted.
     async fn must_acquire(&self, index: usize, message: &kv::LeaseAcquireRequest) -> kv::LeaseRef {
         let granted = eventually(async || self.acquire(index, message.clone()).await);
         granted

@@ -1,22 +1,21 @@
-//! Tests of the timestamps in op ids (the idempotency keys of writes): an op id with a future
-//! timestamp must not cause other clients' writes to fail.
+//! Tests of the timestamps in op ids: an op id with a future timestamp must not cause other
+//! clients' writes to fail.
 
 use meridian_proto::kv::v1 as kv;
 use tonic::{Code, Status, Streaming};
 
 use crate::cluster::{Cluster, eventually};
 
-/// Number of op ids (idempotency keys) that a node remembers in order to detect retries. It is
-/// small so that they are evicted quickly.
+/// Number of op ids that a node remembers in order to detect retries. It is small so that they are
+/// evicted quickly.
 const OP_IDS_MAX: usize = 10;
 
-/// How far in the future the test sets the timestamp of an op id (idempotency key): the maximum
-/// that a node accepts, minus a margin for the test's running time.
+/// How far in the future the test sets the timestamp of an op id: the maximum that a node accepts,
+/// minus a margin for the test's running time.
 const AHEAD_MS: u64 = 590_000;
 
 impl Cluster {
-    /// Starts three zones of one node each that remember only `OP_IDS_MAX` op ids (idempotency keys
-    /// of writes).
+    /// Starts three zones of one node each that remember only `OP_IDS_MAX` op ids.
     fn with_few_op_ids() -> Self {
         Self::with_config(&[1; 3], &format!("[bounds]\nop_ids_max = {OP_IDS_MAX}\n"))
     }
@@ -35,8 +34,8 @@ impl Cluster {
         self.kv(index).await.put(request).await.map(drop)
     }
 
-    /// Writes twice, to cover both sources of an op id (idempotency key): once the node generates
-    /// it, and once the client supplies one with a timestamp that it got from the node.
+    /// Writes twice, to cover both sources of an op id: once the node generates it, and once the
+    /// client supplies one with a timestamp that it got from the node.
     async fn put_twice(&self, index: usize, id: u128) {
         let written = self.put(index, "k", "1").await;
         written.unwrap_or_else(|error| panic!("n{}: {error}", index + 1));

@@ -1,6 +1,5 @@
-//! Tests of promoting a mirror (a read-only copy of a `snapshot` keyspace) to be the home zone
-//! after the old one is killed: the data that it serves, the recovery of unreplicated writes, and
-//! failback.
+//! Tests of promoting a mirror to be the home zone after the old one is killed: the data that it
+//! serves, the recovery of unreplicated writes, and failback.
 
 use std::time::Duration;
 

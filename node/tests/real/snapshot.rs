@@ -111,8 +111,8 @@ async fn mirror_now(cluster: &Cluster) -> admin::MirrorResponse {
     report.await.unwrap().into_inner()
 }
 
-/// Scans the mirror zone, and returns its generation (the number of the snapshot that it serves)
-/// and all values. The page size is small, so that the scan takes several pages.
+/// Scans the mirror zone, and returns its generation and all values. The page size is small, so
+/// that the scan takes several pages.
 async fn scan(cluster: &Cluster) -> Result<(u64, Vec<String>), tonic::Status> {
     let mut values = Vec::new();
     let mut generation = None;

@@ -44,8 +44,7 @@ impl ResumableWatch {
         opened.await.unwrap()
     }
 
-    /// Resumes the watch at node `index`, from the revision (position in the stream of changes)
-    /// that it last received.
+    /// Resumes the watch at node `index`, from the revision that it last received.
     async fn resume(self, cluster: &Cluster, index: usize) -> Self {
         let (prefix, from) = (self.prefix, self.revision);
         let opened = eventually(async || Self::open(cluster, index, prefix, from.clone()).await);
@@ -73,8 +72,8 @@ impl ResumableWatch {
     }
 }
 
-/// Retries a write until it is acknowledged. All attempts have the same op id (idempotency key), so
-/// it is applied only once.
+/// Retries a write until it is acknowledged. All attempts have the same op id, so it is applied
+/// only once.
 async fn put_once(cluster: &Cluster, index: usize, key: &str, value: &str) {
     let mut client = cluster.kv(index).await;
     let stamp = client.hello(kv::HelloRequest {}).await.unwrap();

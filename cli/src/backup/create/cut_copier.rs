@@ -1,10 +1,10 @@
 //! Copies a cut (a snapshot of all shards of a keyspace at one point in time) to a backup
 //! destination.
 //!
-//! Invariant: all shards of a cut come from the same view, a read snapshot that the nodes hold
-//! open. If a view is lost, the next attempt builds incrementally on the shards that were
-//! completely copied from it, but never uses them as they are. Otherwise, one shard could contain a
-//! write while another is missing the write that caused it.
+//! Invariant: all shards of a cut come from the same view. If a view is lost, the next attempt
+//! builds incrementally on the shards that were completely copied from it, but never uses them as
+//! they are. Otherwise, one shard could contain a write while another is missing the write that
+//! caused it.
 
 use az::SaturatingAs;
 use futures::{StreamExt as _, stream};
@@ -23,8 +23,8 @@ use crate::backup::view_reader::ViewReader;
 use crate::backup::zone_nodes::ZoneNodes;
 use crate::exit::Failure;
 
-/// Maximum number of views (read snapshots) to open for the backup of one keyspace. A view is lost
-/// when any node that holds a part of it fails.
+/// Maximum number of views to open for the backup of one keyspace. A view is lost when any node
+/// that holds a part of it fails.
 const VIEWS_MAX: u32 = 10;
 
 pub(super) struct CutCopier<'a> {

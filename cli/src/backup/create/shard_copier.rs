@@ -20,8 +20,7 @@ const DELETED_BYTES_MAX: usize = 64 << 20;
 
 /// The reason why a shard could not be copied.
 pub(super) enum ShardCopyError {
-    /// The nodes lost the view (read snapshot) that was being copied, so the caller must open a new
-    /// one.
+    /// The nodes lost the view that was being copied, so the caller must open a new one.
     ViewLost,
     Failed(Failure),
 }
@@ -41,7 +40,7 @@ impl From<Error> for ShardCopyError {
     }
 }
 
-/// Copies shards from an open view (read snapshot) of a keyspace to a backup destination.
+/// Copies shards from an open view of a keyspace to a backup destination.
 pub(super) struct ShardCopier<'a> {
     pub(super) dest: &'a BackupDestination,
     pub(super) bar: &'a ProgressBar,

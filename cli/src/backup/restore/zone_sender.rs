@@ -35,8 +35,8 @@ pub(super) struct LoadTarget {
     /// The zones that must each be sent all versions.
     pub(super) zones: Vec<ZoneNodes>,
     pub(super) nonce: u64,
-    /// The time before which the restored keyspace has no record of op ids (the ids that
-    /// deduplicate retried writes). Retries of older writes fail with `OUTCOME_UNKNOWN`.
+    /// The time before which the restored keyspace has no record of op ids. Retries of older writes
+    /// fail with `OUTCOME_UNKNOWN`.
     pub(super) op_floor_ms: u64,
 }
 

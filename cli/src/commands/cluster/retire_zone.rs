@@ -93,9 +93,8 @@ fn find_zone(topology: &wire::TopologyResponse, name: &str) -> Option<wire::Zone
     zones.find(|zone| zone.name == name).cloned()
 }
 
-/// Describes the current stage of a zone's retirement (its permanent removal from the cluster), and
-/// which of the remaining zones have not completed that stage. Returns `None` if the zone is not
-/// being retired.
+/// Describes the current stage of a zone's retirement, and which of the remaining zones have not
+/// completed that stage. Returns `None` if the zone is not being retired.
 pub(in crate::commands) fn progress_line(zone: &wire::Zone) -> Option<String> {
     let retiring = zone.retiring.as_ref()?;
     let step = match retiring.stage.as_str() {

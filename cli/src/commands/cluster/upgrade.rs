@@ -13,7 +13,7 @@ pub(crate) async fn run(app: &mut App<'_>, command: UpgradeCommand) -> CommandRe
     match command {
         UpgradeCommand::Finish(confirm_args) => {
             if confirm::should_prompt(app, confirm_args) {
-                let warning = "This enables the new release's features by raising the cluster's feature level (cluster version). \
+                let warning = "This enables the new release's features by raising the cluster's feature level. \
                     Afterwards no node can be downgraded to the previous release";
                 confirm::prompt(app, warning).await?;
             }
@@ -35,8 +35,7 @@ async fn finish(app: &mut App<'_>) -> CommandResult {
     } else {
         let level = finished.level;
         app.out
-            .line(&format!("the cluster is at feature level {level} (the cluster-wide version that determines which features are \
-                enabled)"))?;
+            .line(&format!("the cluster is at feature level {level}"))?;
     }
     Ok(CommandStatus::Success)
 }
@@ -67,7 +66,7 @@ pub(in crate::commands) fn progress_line<'a>(
             .to_owned()
     };
     Some(format!(
-        "the cluster's feature level (cluster version) is being upgraded from {level} to {supported}. Status: {next}"
+        "the cluster's feature level is being upgraded from {level} to {supported}. Status: {next}"
     ))
 }
 

@@ -1,5 +1,5 @@
-//! Asks every node which revision of the catalog (the cluster metadata) it has, and whether it can
-//! reach the leader of the control group, the Raft group that stores the catalog.
+//! Asks every node which revision of the catalog it has, and whether it can reach the leader of the
+//! control group.
 //!
 //! `kv` may reach nodes that are partitioned from the majority, so no single node's catalog can be
 //! assumed to be current. A node applies only committed entries, so the highest revision is the
@@ -17,19 +17,16 @@ use tokio::time::{Instant, timeout_at};
 /// request timeout.
 const GRACE_PERIOD: Duration = Duration::from_secs(1);
 
-/// The part of a node's status that concerns the catalog (the cluster metadata) and the Raft group
-/// that stores it.
+/// The part of a node's status that concerns the catalog and the Raft group that stores it.
 #[derive(Clone, Debug, Default)]
 pub(in crate::commands) struct NodeCatalogState {
     /// The revision of the node's copy of the cluster metadata, or `None` if the node's release
     /// does not report it.
     revision: Option<u64>,
-    /// The leader of the control group (the Raft group that stores the cluster metadata), according
-    /// to this node.
+    /// The leader of the control group, according to this node.
     leader: Option<String>,
     is_leader_unreachable: bool,
-    /// The cluster's feature level (the cluster-wide version that enables new features), according
-    /// to this node.
+    /// The cluster's feature level, according to this node.
     feature_level: u32,
 }
 
@@ -46,8 +43,8 @@ impl NodeCatalogState {
     }
 }
 
-/// The result of asking every known node about its copy of the catalog (the cluster metadata): each
-/// node's name, with its state if it responded. Nodes in the client's zone come first.
+/// The result of asking every known node about its copy of the catalog: each node's name, with its
+/// state if it responded. Nodes in the client's zone come first.
 #[derive(Clone, Debug, Default)]
 pub(in crate::commands) struct CatalogSurvey {
     nodes: Vec<(String, Option<NodeCatalogState>)>,
@@ -110,8 +107,7 @@ impl CatalogSurvey {
             && leader_state.is_none_or(|(_, leader_state)| leader_state.leader == state.leader)
     }
 
-    /// Returns the nodes that can reach the leader of the control group (the Raft group that stores
-    /// the cluster metadata).
+    /// Returns the nodes that can reach the leader of the control group.
     pub(in crate::commands) fn connected(&self) -> impl Iterator<Item = &str> {
         let connected = self
             .responses()
@@ -119,9 +115,8 @@ impl CatalogSurvey {
         connected.map(|(name, _)| name)
     }
 
-    /// Returns whether the control group (the Raft group that stores the cluster metadata) has a
-    /// leader. This indicates a quorum, because a leader steps down within an election timeout of
-    /// losing its quorum.
+    /// Returns whether the control group has a leader. This indicates a quorum, because a leader
+    /// steps down within an election timeout of losing its quorum.
     pub(in crate::commands) fn has_quorum(&self) -> bool {
         self.connected().next().is_some()
     }
@@ -156,8 +151,7 @@ impl CatalogSurvey {
         revisions.max()
     }
 
-    /// Returns the highest feature level (the cluster-wide version that enables new features) that
-    /// any node reports.
+    /// Returns the highest feature level that any node reports.
     pub(in crate::commands) fn feature_level(&self) -> Option<u32> {
         self.responses().map(|(_, state)| state.feature_level).max()
     }

@@ -1,5 +1,5 @@
-//! Reads and changes the catalog (the cluster metadata) through the majority of the control group,
-//! the Raft group that stores it, regardless of which node `kv` contacted first.
+//! Reads and changes the catalog through the majority of the control group, regardless of which
+//! node `kv` contacted first.
 //!
 //! `catalog_survey` finds the nodes that are in the majority, and `topology` reads the cluster
 //! topology from them.
@@ -20,8 +20,8 @@ use topology::fetch_topology_with;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// How long the control group (the Raft group that stores the cluster metadata) may be without a
-/// leader before its quorum is considered lost. This is long enough for an election.
+/// How long the control group may be without a leader before its quorum is considered lost. This is
+/// long enough for an election.
 const ELECTION_WAIT: Duration = Duration::from_secs(4);
 
 /// How long to wait for a change to the cluster metadata to reach a node that is connected to the
@@ -154,8 +154,8 @@ impl FailedAttempts {
     }
 }
 
-/// Sends a change to the cluster metadata to a node that can reach the leader of the control group
-/// (the Raft group that stores the metadata). After a transient failure, tries the next such node.
+/// Sends a change to the cluster metadata to a node that can reach the leader of the control group.
+/// After a transient failure, tries the next such node.
 pub(super) async fn change<T, F>(
     admin: &Admin,
     resend: ResendPolicy,
@@ -218,8 +218,7 @@ async fn await_quorum(admin: &Admin, deadline: Instant) -> CatalogSurvey {
 }
 
 /// Polls the nodes while a command waits for the cluster to finish a change. Tracks the newest
-/// revision of the catalog (the cluster metadata), and whether the Raft group that stores it has a
-/// quorum.
+/// revision of the catalog, and whether the Raft group that stores it has a quorum.
 #[derive(Debug, Default)]
 pub(super) struct CatalogPoller {
     /// The highest revision of the cluster metadata that any poll has found so far.

@@ -82,7 +82,7 @@ fn explain_no_value(
         let key = key.as_deref().unwrap_or("KEY");
         let option = keyspace.map_or_else(String::new, |name| format!(" -k {name}"));
         out.hint(&format!(
-            "to keep one of the conflicting values, find its write id (called a dot) in the brackets next to it. Then run \
+            "to keep one of the conflicting values, find its write id in the brackets next to it. Then run \
              `kv resolve {key}{option} --choose DOT` with that id. \
              To merge the values with a shell command, use --with COMMAND instead of \
              --choose"

@@ -31,7 +31,7 @@ const FAILURES_PRINTED_MAX: u64 = 20;
 enum ResolveStrategy {
     /// Merge the siblings with a shell command.
     Merge { command: String, timeout: Duration },
-    /// Keep the sibling with this dot (the unique id of the write that created it).
+    /// Keep the sibling with this dot.
     Choose { dot: String },
 }
 
@@ -199,7 +199,7 @@ fn longest_ttl(entry: &Entry) -> Option<Duration> {
     ttls?.into_iter().max()
 }
 
-/// Returns the index of the sibling with this dot (the unique id of the write that created it).
+/// Returns the index of the sibling with this dot.
 fn find_sibling(siblings: Iter<'_, Sibling>, dot: &str) -> Result<usize, Failure> {
     let chosen = siblings.clone().position(|candidate| {
         candidate.dot == dot || candidate.dots.iter().any(|other| other == dot)

@@ -21,8 +21,7 @@ use crate::{human_format, json};
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Prints changes until the `--limit` is reached, a termination signal arrives, or standard output
-/// is closed. In every case, finishes by printing the revision (the position in the stream of
-/// changes) from which the watch can resume.
+/// is closed. In every case, finishes by printing the revision from which the watch can resume.
 pub(crate) async fn run(app: &mut App<'_>, args: WatchArgs) -> CommandResult {
     let mut signals = SignalListener::listen()?;
     let query = build_query(&args)?;
@@ -50,8 +49,7 @@ pub(crate) async fn run(app: &mut App<'_>, args: WatchArgs) -> CommandResult {
     outcome
 }
 
-/// Prints the revision (the position in the stream of changes) from which a later `kv watch --from`
-/// can resume.
+/// Prints the revision from which a later `kv watch --from` can resume.
 fn print_resume_point(out: &mut OutputStreams, revision: &Revision) {
     if out.json {
         out.note(&json!({"revision": revision.to_string()}).to_string());

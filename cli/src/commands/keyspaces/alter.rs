@@ -217,7 +217,7 @@ async fn await_completion(
 
 fn abandoned_error(name: &str) -> Failure {
     Failure::Other(format!(
-        "keyspace {name} was not changed. Unless the change was canceled, the cause is that the new home (primary) zone \
+        "keyspace {name} was not changed. Unless the change was canceled, the cause is that the new home zone \
          has no snapshot of the keyspace to start from yet. To see which zones have a \
          snapshot, run: kv mirror status {name}"
     ))

@@ -35,19 +35,18 @@ pub(super) fn weakened_guarantees(before: &Policy, after: &Policy) -> Vec<String
     lines.into_iter().flatten().collect()
 }
 
-/// The lowest feature level (cluster version) at which a policy change that moves a keyspace to new
-/// Raft groups also transfers its leases and the ids that deduplicate retried transactions.
+/// The lowest feature level at which a policy change that moves a keyspace to new Raft groups also
+/// transfers its leases and the ids that deduplicate retried transactions.
 const LEASE_TRANSFER_FEATURE_LEVEL: u32 = 11;
 
 /// Returns a warning that moving a keyspace to new Raft groups discards its record of held locks
-/// and committed transactions, if the cluster's feature level (cluster version) is too low to
-/// transfer that record.
+/// and committed transactions, if the cluster's feature level is too low to transfer that record.
 pub(super) fn lease_loss_warning(level: Option<u32>) -> Option<String> {
     let level = level.filter(|level| *level < LEASE_TRANSFER_FEATURE_LEVEL)?;
     Some(format!(
         "this change discards the keyspace's record of held locks and committed transactions. As a result, a held lock can \
          be granted a second time, and a retried transaction can commit twice. Keeping the record requires feature level \
-         (cluster version) {LEASE_TRANSFER_FEATURE_LEVEL}, but the cluster is still at feature level {level}. To keep the record, first \
+         {LEASE_TRANSFER_FEATURE_LEVEL}, but the cluster is still at feature level {level}. To keep the record, first \
          upgrade all nodes and run `kv upgrade finish`"
     ))
 }

@@ -1,5 +1,5 @@
-//! `kv mirror`: prints the state of a `snapshot` keyspace's mirrors (its read-only copies in other
-//! zones), and sends them a new snapshot on demand.
+//! `kv mirror`: prints the state of a `snapshot` keyspace's mirrors, and sends them a new snapshot
+//! on demand.
 
 use meridian_client::proto::admin::v1 as wire;
 

@@ -1,8 +1,8 @@
 //! `kv keyspace`, which creates, shows, lists, unlocks and deletes keyspaces, and `kv failover`.
 //!
 //! `alter` changes a keyspace's replication policy, and `alter_warnings` lists the guarantees that
-//! such a change weakens. `mirror` and `promote_mirror` implement the commands for the mirrors
-//! (read-only copies) of `snapshot` keyspaces.
+//! such a change weakens. `mirror` and `promote_mirror` implement the commands for the mirrors of
+//! `snapshot` keyspaces.
 
 mod alter;
 mod alter_warnings;

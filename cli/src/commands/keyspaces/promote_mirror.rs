@@ -1,9 +1,8 @@
 //! `kv promote` and `kv divergence`: failover of a `snapshot` keyspace whose home zone is
 //! unavailable.
 //!
-//! `kv promote` makes a mirror (a zone with a read-only copy) the home zone, without the
-//! cooperation of the old home zone. `kv divergence` reports the writes that the mirror was
-//! missing.
+//! `kv promote` makes a mirror the home zone, without the cooperation of the old home zone.
+//! `kv divergence` reports the writes that the mirror was missing.
 
 use meridian_client::Admin;
 use meridian_client::proto::admin::v1 as wire;
@@ -16,8 +15,8 @@ use crate::commands::{confirm, control};
 use crate::exit::{CommandResult, CommandStatus};
 use crate::{human_format, json};
 
-/// Makes a mirror (a zone with a read-only copy) the home zone of a `snapshot` keyspace. Then
-/// prints the keyspace and a summary of the writes that the mirror was missing.
+/// Makes a mirror the home zone of a `snapshot` keyspace. Then prints the keyspace and a summary of
+/// the writes that the mirror was missing.
 pub(in crate::commands) async fn promote(app: &mut App<'_>, args: PromoteArgs) -> CommandResult {
     let admin = app.client().await?.admin();
     if let Some(zone) = args
@@ -27,7 +26,7 @@ pub(in crate::commands) async fn promote(app: &mut App<'_>, args: PromoteArgs) -
     {
         let name = &args.keyspace;
         let warning = format!(
-            "This makes {zone} the home (primary) zone of keyspace {name}. The keyspace continues from the last snapshot \
+            "This makes {zone} the home zone of keyspace {name}. The keyspace continues from the last snapshot \
              that was copied to {zone}. Writes that the old home zone accepted after that snapshot are missing until it \
              returns, and are lost if it never does"
         );
@@ -62,7 +61,7 @@ pub(in crate::commands) async fn divergence(
         if confirm::should_prompt(app, args.confirm) {
             let name = &args.keyspace;
             let warning = format!(
-                "Keyspace {name} was failed over, and some writes may exist only in its former home (primary) zone. This \
+                "Keyspace {name} was failed over, and some writes may exist only in its former home zone. This \
                  stops waiting for that zone to return, so those writes are permanently lost"
             );
             confirm::prompt(app, &warning).await?;

@@ -87,8 +87,8 @@ async fn acquire_or_cancel(
 
 /// Cancels a request for a lease that is still in progress.
 ///
-/// The lease may have just been granted. Repeating the request with the same op id (idempotency
-/// key) returns that lease, which can then be released.
+/// The lease may have just been granted. Repeating the request with the same op id returns that
+/// lease, which can then be released.
 async fn cancel_acquire(app: &mut App<'_>, args: &LockArgs, op_id: OpId) {
     let cancel = async {
         let client = app.client().await?;

@@ -110,8 +110,7 @@ fn check_replicas(nodes: &[NodeStatusResult]) -> ReplicaHealth {
     )
 }
 
-/// Returns the cluster's feature level (the cluster-wide version that enables new features), which
-/// is the highest level that any node reports.
+/// Returns the cluster's feature level, which is the highest level that any node reports.
 fn feature_level(nodes: &[NodeStatusResult]) -> Option<u32> {
     let responses = nodes.iter().flat_map(|(_, response)| response);
     responses.map(|status| status.level).max()

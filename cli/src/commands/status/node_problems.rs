@@ -278,7 +278,7 @@ fn disk_loss_advice(
     if keyspace.mode == "snapshot" {
         let mirror = mirror_to_promote(topology, statuses, name).unwrap_or("ZONE");
         return format!(
-            "To accept writes again, promote a zone that has a mirror (read-only copy) of the keyspace: kv promote {name} \
+            "To accept writes again, promote a zone that has a mirror of the keyspace: kv promote {name} \
              --zone {mirror} --force"
         );
     }

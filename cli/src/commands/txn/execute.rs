@@ -1,5 +1,5 @@
 //! Executes a transaction script, either in a transaction that is retried after a conflict or, with
-//! `--read-only`, against a snapshot of the keyspace (a view).
+//! `--read-only`, against a view of the keyspace.
 
 use bytes::Bytes;
 use meridian_client::{Client, Entry, Error, KeyRange, ScanQuery, Txn, View};
@@ -122,8 +122,7 @@ pub(super) fn read_only_error() -> Failure {
     Failure::usage("put and delete are not allowed in a --read-only transaction")
 }
 
-/// Executes one read of a script against a view (a read-only snapshot of the keyspace). Callers
-/// reject writes beforehand.
+/// Executes one read of a script against a view. Callers reject writes beforehand.
 pub(super) async fn read_step(view: &View, step: ScriptStep) -> Result<StepResult, Failure> {
     match step {
         ScriptStep::Get(key) => Ok(StepResult::Key(Box::new(view.entry(key).await?))),
@@ -145,8 +144,7 @@ async fn scan(view: &View, prefix: Bytes) -> Result<Vec<Entry>, Error> {
     Ok(entries)
 }
 
-/// Closes a view (a read-only snapshot of the keyspace). A failure only prints a note, because the
-/// data that was read remains valid.
+/// Closes a view. A failure only prints a note, because the data that was read remains valid.
 pub(super) async fn close_view(app: &mut App<'_>, view: View) {
     if let Err(error) = view.close().await {
         app.out

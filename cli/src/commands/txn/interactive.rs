@@ -14,7 +14,7 @@ use crate::shell::LineSource;
 const PROMPT: &str = "txn> ";
 
 /// The transaction in which interactively entered operations run: a read-write transaction, or a
-/// read-only snapshot (a view).
+/// view.
 enum OpenTransaction {
     Txn(Txn),
     View(View),

@@ -114,8 +114,7 @@ impl CompareJson {
         let value = text_or_base64("value", self.value, self.value_base64)?;
         let absent = parse_flag("absent", self.absent)?;
         let exists = parse_flag("exists", self.exists)?;
-        let usage = "a comparison needs exactly one of the fields `value`, `absent`, `exists` and `context` (the context token from \
-         a read)";
+        let usage = "a comparison needs exactly one of the fields `value`, `absent`, `exists` and `context`";
         match (value, absent, exists, self.context) {
             (Some(value), false, false, None) => Ok(Compare::value(key, value)),
             (None, true, false, None) => Ok(Compare::absent(key)),

@@ -96,7 +96,7 @@ pub(super) fn print_outcome(
             ""
         };
         out.note(&format!(
-            "an earlier attempt with this op id (idempotency key) already committed the transaction{missing}"
+            "an earlier attempt with this op id already committed the transaction{missing}"
         ));
     }
     outcome

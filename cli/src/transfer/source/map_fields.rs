@@ -17,8 +17,8 @@ pub(super) fn parse_fields(
 ) -> Result<BTreeMap<Bytes, Bytes>, Ambiguity> {
     let members: Option<BTreeMap<String, &RawValue>> = serde_json::from_str(json).ok();
     let members = members.filter(|members| !members.is_empty());
-    let members =
-        members.ok_or("the record is a map (like a Redis hash), so its value must be a JSON object with at least one field")?;
+    let members = members
+        .ok_or("the record is a map, so its value must be a JSON object with at least one field")?;
     let field = |(name, value): (String, &RawValue)| {
         let value = field_text(&name, value.get())?;
         Ok((

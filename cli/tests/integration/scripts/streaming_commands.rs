@@ -8,8 +8,8 @@ use tokio::process::{Child, Command};
 
 use super::{CommandOutput, Fixture};
 
-/// The mock node's watch revisions (tokens from which a watch resumes) before its first change,
-/// after its first change, and after its second change.
+/// The mock node's watch revisions before its first change, after its first change, and after its
+/// second change.
 const REVISIONS: [&str; 3] = ["AA", "AQ", "Ag"];
 
 async fn with_changes() -> Fixture {

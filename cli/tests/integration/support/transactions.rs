@@ -1,7 +1,7 @@
 //! Transactions and counters of the mock node.
 //!
 //! A transaction detects that a key has changed by comparing the key's stamp, an opaque version
-//! token. In this mock, the stamp is the write id (dot) of the key's newest sibling.
+//! token. In this mock, the stamp is the dot of the key's newest sibling.
 
 use meridian_client::proto::kv::v1 as kv;
 use tonic::codegen::Bytes;

@@ -1,5 +1,4 @@
-//! The watch RPC of the mock node. In this mock, a revision (the token from which a watch resumes)
-//! is the number of changes so far.
+//! The watch RPC of the mock node. In this mock, a revision is the number of changes so far.
 
 use std::iter::zip;
 

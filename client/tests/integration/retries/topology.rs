@@ -1,5 +1,5 @@
-//! Tests which servers a client uses: only nodes of its own cluster, never those of a witness (a
-//! zone that stores no keyspace data), and the new nodes of a rebuilt zone.
+//! Tests which servers a client uses: only nodes of its own cluster, never those of a witness, and
+//! the new nodes of a rebuilt zone.
 
 use std::time::Duration;
 

@@ -26,7 +26,7 @@ pub(crate) type OperationHook = Box<dyn FnMut(&kv::Operation, &mut MockStore) + 
 pub(crate) struct MockStore {
     keys: KeyMap,
     change_count: u64,
-    /// A copy of the keys for each open read-only snapshot (view), by the token that identifies it.
+    /// A copy of the keys for each open view, by the token that identifies it.
     views: BTreeMap<Bytes, KeyMap>,
     pub(crate) views_opened: usize,
     pub(crate) views_closed: usize,

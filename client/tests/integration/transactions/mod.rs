@@ -426,8 +426,7 @@ async fn transaction_is_not_restarted_when_its_commit_outcome_is_unknown() {
     assert_eq!(fixture.received_transactions().len(), 1);
 }
 
-/// Checks that every attempt of the commit had the same op id (idempotency key), so that at most
-/// one took effect.
+/// Checks that every attempt of the commit had the same op id, so that at most one took effect.
 #[track_caller]
 fn assert_resent_under_one_op_id(fixture: &TransactionFixture) {
     let attempts = fixture.received_transactions();

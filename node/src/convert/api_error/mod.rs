@@ -80,8 +80,8 @@ impl ApiError {
         self
     }
 
-    /// Attaches the write's op id (idempotency key), unless the error already has one, so that the
-    /// client can retry safely.
+    /// Attaches the write's op id, unless the error already has one, so that the client can retry
+    /// safely.
     pub(crate) fn with_op_id(mut self, op_id: Option<OpId>) -> Self {
         self.0.op_id = self.0.op_id.or(op_id);
         self
@@ -149,7 +149,7 @@ impl ApiError {
     }
 }
 
-/// Converts an op id (a write's idempotency key) to its protobuf form.
+/// Converts an op id to its protobuf form.
 pub(crate) fn op_id_to_wire(op_id: OpId) -> kv::OpId {
     kv::OpId {
         stamp_ms: op_id.stamp_ms,
@@ -157,8 +157,8 @@ pub(crate) fn op_id_to_wire(op_id: OpId) -> kv::OpId {
     }
 }
 
-/// Formats an op id (a write's idempotency key) for error metadata: its timestamp in decimal, then
-/// its unique part in hexadecimal.
+/// Formats an op id for error metadata: its timestamp in decimal, then its unique part in
+/// hexadecimal.
 fn format_op_id(op_id: OpId) -> String {
     format!("{}-{:032x}", op_id.stamp_ms, op_id.id)
 }

@@ -253,21 +253,20 @@ impl ApiError {
         Self::new("DRAINING", Code::Unavailable, message).retryable()
     }
 
-    /// Creates the error for a watch that cannot resume because the changes after its revision
-    /// (resume token) are no longer stored.
+    /// Creates the error for a watch that cannot resume because the changes after its revision are
+    /// no longer stored.
     pub(crate) fn compacted() -> Self {
-        let message = "cannot resume the watch: the changes after the requested revision (resume token) have been compacted; read \
+        let message = "cannot resume the watch: the changes after the requested revision have been compacted; read \
             the keys again and start a new watch";
         Self::new("COMPACTED", Code::OutOfRange, message)
     }
 
     /// Creates the error for a watcher that reads its events too slowly. The watcher can resume
-    /// from the last revision (resume token) that it received.
+    /// from the last revision that it received.
     pub(crate) fn watch_too_slow(timeout: Duration) -> Self {
         let seconds = timeout.as_secs();
         let message = format!(
-            "the watch was closed because the client read no pending events for {seconds} s; resume from the last revision (resume \
-             token) received"
+            "the watch was closed because the client read no pending events for {seconds} s; resume from the last revision received"
         );
         Self::new("WATCH_TOO_SLOW", Code::ResourceExhausted, message).retryable()
     }
@@ -341,8 +340,7 @@ impl ApiError {
             .with("shard", shard.0)
     }
 
-    /// Creates the error for a parallel read (a keyspace scan split into parts) whose snapshot is
-    /// no longer available.
+    /// Creates the error for a parallel read whose snapshot is no longer available.
     pub(crate) fn read_point_lost(cause: &str) -> Self {
         let message = format!(
             "the snapshot for this parallel read (a scan split into parts) is no longer available: {cause}. Start the read again"
@@ -364,8 +362,8 @@ impl ApiError {
         Self::new("NODES_BEHIND", Code::FailedPrecondition, message).retryable()
     }
 
-    /// Creates the error for a parallel read (a keyspace scan split into parts) when the node's
-    /// rate limit for such reads has been reached.
+    /// Creates the error for a parallel read when the node's rate limit for such reads has been
+    /// reached.
     pub(crate) fn readers_throttled(bytes_per_s: u64) -> Self {
         let message = format!(
             "parallel reads are throttled: they have reached this node's limit of {bytes_per_s} bytes per second (parts_bytes_per_s)"

@@ -40,8 +40,8 @@ pub(crate) struct ShardComparisons {
 }
 
 impl RequestScope<'_> {
-    /// Validates and authorizes a transaction. `new_id` generates the op id (idempotency key) if
-    /// the client sent none.
+    /// Validates and authorizes a transaction. `new_id` generates the op id if the client sent
+    /// none.
     pub(crate) fn prepare_transaction(
         &self,
         transact: kv::Transact,

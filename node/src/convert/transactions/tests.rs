@@ -196,8 +196,8 @@ fn stamps_round_trip_and_malformed_stamps_are_rejected() {
     }
 }
 
-/// Returns a catalog with one Raft group per shard in the zone. The groups' incarnations (the ids
-/// of their logs) are built from `nonce`.
+/// Returns a catalog with one Raft group per shard in the zone. The groups' incarnations are built
+/// from `nonce`.
 fn catalog_with_nonce(nonce: u64) -> Catalog {
     let mut catalog = catalog();
     for keyspace in catalog.keyspaces.values_mut() {

@@ -2,9 +2,8 @@
 //! validation, permissions, limits and metrics apply.
 //!
 //! This module retries an operation that had no effect and may succeed later. It also retries a
-//! write whose outcome is unknown, with the same op id (idempotency key), so that the write takes
-//! effect only once. Redis clients cannot do that: most of them resend a command that got no reply
-//! as a new command.
+//! write whose outcome is unknown, with the same op id, so that the write takes effect only once.
+//! Redis clients cannot do that: most of them resend a command that got no reply as a new command.
 //!
 //! | module | responsibility |
 //! |---|---|
@@ -104,8 +103,7 @@ impl<'a> KeyspaceClient<'a> {
             })
     }
 
-    /// Returns whether the cluster's feature level (its format version, which every node supports)
-    /// is at least `level`.
+    /// Returns whether the cluster's feature level is at least `level`.
     pub(super) fn has_feature_level(&self, level: FeatureLevel) -> bool {
         self.service.calls.shared.catalog().level >= level
     }
@@ -241,8 +239,8 @@ fn is_retryable(result: &OpResult) -> bool {
         .is_err_and(|error| retry_delay(error).is_some())
 }
 
-/// Returns copies of the operations at `indexes` for a retry. Each copy has the op id (idempotency
-/// key) of its earlier attempt.
+/// Returns copies of the operations at `indexes` for a retry. Each copy has the op id of its
+/// earlier attempt.
 fn copies_for_retry<'a>(
     ops: &[ShardOp],
     indexes: &[usize],

@@ -18,7 +18,7 @@ const DRAINING: &str = "DRAINING";
 #[derive(Clone, Debug, Default)]
 pub(in crate::redis) struct OperationRetries {
     attempts: Attempts,
-    /// The op id (idempotency key) of the first attempt that was assigned one.
+    /// The op id of the first attempt that was assigned one.
     op_id: Option<kv::OpId>,
 }
 

@@ -1,9 +1,10 @@
 //! Implements `WAIT`, which returns the number of other zones that have the connection's last write
 //! on disk.
 //!
-//! A single write is resent with the same op id (idempotency key) and a write level that requires
-//! the requested number of zones. It takes effect only once, and the response arrives when enough
-//! zones have it. After a transaction, `WAIT` waits for all writes that the local zone has acknowledged in the keyspace.
+//! A single write is resent with the same op id and a write level that requires the requested
+//! number of zones. It takes effect only once, and the response arrives when enough zones have it.
+//! After a transaction, `WAIT` waits for all writes that the local zone has acknowledged in the
+//! keyspace.
 
 use std::time::{Duration, Instant};
 
@@ -26,7 +27,7 @@ const LAG_POLL_INTERVAL: Duration = Duration::from_millis(20);
 #[derive(Clone, Debug)]
 pub(in crate::redis) enum LastWrite {
     /// A single write that `WAIT` can resend without applying it twice. It is stored with its op id
-    /// (idempotency key) and without its value.
+    /// and without its value.
     Operation(Box<ShardOp>),
     /// A transaction, or another command with several writes.
     Several {

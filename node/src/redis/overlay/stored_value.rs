@@ -65,7 +65,7 @@ pub(in crate::redis) struct RedisValue {
 pub(in crate::redis) enum StoredValue {
     Absent,
     Present(RedisValue),
-    /// The key has this number of conflicting versions (siblings).
+    /// The key has this number of siblings.
     Conflict(usize),
 }
 

@@ -16,8 +16,8 @@ use crate::redis::protocol::errors;
 use crate::redis::protocol::reply::Reply;
 use crate::service::KvService;
 
-/// Returns an error unless this node is serving requests and the cluster's feature level (its
-/// format version) supports pub/sub.
+/// Returns an error unless this node is serving requests and the cluster's feature level supports
+/// pub/sub.
 pub(super) fn check_available(service: &KvService) -> Result<(), Reply> {
     service.admit().map_err(to_reply)?;
     if service.calls.shared.catalog().level < FeatureLevel::PUBSUB {

@@ -1,5 +1,5 @@
 //! Stores Lua scripts as ordinary keys of a Redis database. Nodes share scripts this way while the
-//! cluster's feature level (its cluster-wide format version) is below 11.
+//! cluster's feature level is below 11.
 //!
 //! These keys are written until the cluster reaches that level. They are read for as long as any
 //! exist, because a restored backup may contain some. From that level on, each node stores scripts

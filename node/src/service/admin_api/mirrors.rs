@@ -1,5 +1,5 @@
 //! The `Mirror` RPC, which returns the state of a `snapshot` keyspace's read-only mirrors as the
-//! home zone knows it. It can also make the home zone take a new snapshot (a cut) immediately.
+//! home zone knows it. It can also make the home zone take a new cut immediately.
 
 use meridian_core::api::mirror::{MirrorRequest, MirrorStatus, ZoneMirrorStatus};
 use meridian_core::api::request::{Response, ShardRequest};

@@ -168,8 +168,8 @@ impl AdminService {
         Ok(named.map_or(altered, |named| keyspace_to_wire(&catalog, named)))
     }
 
-    /// Sends a change of a keyspace's settings to the control group (the Raft group that stores the
-    /// cluster metadata), and retries until it gets a result or the timeout expires.
+    /// Sends a change of a keyspace's settings to the control group, and retries until it gets a
+    /// result or the timeout expires.
     ///
     /// The operator may be altering the keyspace because of an outage that also took down that
     /// group's leader. Retrying is safe because the request is idempotent.
@@ -205,8 +205,8 @@ impl AdminService {
         keyspace.ok_or_else(ApiError::unexpected_response)
     }
 
-    /// Waits until a committed change has reached this node's catalog (its copy of the cluster
-    /// metadata), as determined by `is_applied`, and returns that catalog.
+    /// Waits until a committed change has reached this node's catalog, as determined by
+    /// `is_applied`, and returns that catalog.
     pub(super) async fn await_catalog(
         &self,
         timeout: Duration,
@@ -222,8 +222,8 @@ impl AdminService {
         }
     }
 
-    /// Completes an upgrade by raising the cluster's feature level (the cluster-wide version that
-    /// enables new formats). Returns the new level once this node has learned of it.
+    /// Completes an upgrade by raising the cluster's feature level. Returns the new level once this
+    /// node has learned of it.
     async fn finish_upgrade(&self, (authorized, timeout): AdminCtx) -> Result<u32, ApiError> {
         let call = control_call(
             CoreRequest::Control(ControlRequest::UpgradeFinish),

@@ -81,8 +81,8 @@ impl AdminService {
         Ok(result)
     }
 
-    /// Sends a membership change to the control group (the Raft group that stores the cluster
-    /// metadata), and retries after a timeout for as long as the call's deadline allows.
+    /// Sends a membership change to the control group, and retries after a timeout for as long as
+    /// the call's deadline allows.
     ///
     /// That group's leader may be the very node that is being removed, in which case it never
     /// responds. Retrying is safe because the request is idempotent.

@@ -1,5 +1,5 @@
-//! Prepares client operations for the cores (the state machines that run this node's replicas), and
-//! encodes their results. The `Operate` stream and the unary RPCs share this code.
+//! Prepares client operations for the cores, and encodes their results. The `Operate` stream and
+//! the unary RPCs share this code.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, LazyLock};
@@ -109,8 +109,8 @@ impl KvService {
         reason.map_or(Ok(()), |reason| Err(ApiError::not_admitted(reason)))
     }
 
-    /// Validates and authorizes a client operation, and converts it to a request for the core
-    /// (replica thread) that runs its shard.
+    /// Validates and authorizes a client operation, and converts it to a request for the core that
+    /// runs its shard.
     pub(super) fn prepare_submission(
         &self,
         scope: &RequestScope<'_>,
@@ -348,8 +348,8 @@ impl KvService {
     }
 }
 
-/// Returns the client's session token (its record of the writes that it has made or read), updated
-/// with this response. The token is empty if the request had no session.
+/// Returns the client's session token, updated with this response. The token is empty if the
+/// request had no session.
 fn session_after(
     scope: &RequestScope<'_>,
     ticket: &ResponseTicket,
@@ -404,11 +404,11 @@ fn split_mirror_stamp(response: Response) -> (Response, Option<MirrorReadInfo>) 
     }
 }
 
-/// Number of bits of a generated op id (idempotency key) that hold the per-process sequence number.
-/// A process cannot exhaust them.
+/// Number of bits of a generated op id that hold the per-process sequence number. A process cannot
+/// exhaust them.
 const SEQUENCE_BITS: u32 = 48;
 
-/// Generates an op id (idempotency key) for a write whose client did not supply one.
+/// Generates an op id for a write whose client did not supply one.
 ///
 /// The id has the same layout as those of Meridian's own clients: ten bytes that identify the
 /// process, then a sequence number. Records with such ids compress well when they are sent

@@ -38,8 +38,8 @@ const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// cancels the attempt.
 pub(in crate::service) struct AcquireAttempt {
     call: AcquireCall,
-    /// The op id (idempotency key) as the client sent it, which errors must report. In the request
-    /// to the shard, the id's timestamp is replaced by a number that identifies this attempt.
+    /// The op id as the client sent it, which errors must report. In the request to the shard, the
+    /// id's timestamp is replaced by a number that identifies this attempt.
     op_id: OpId,
     /// The task that waits for the shard's response. `None` once the result has been received.
     task: Option<JoinHandle<AcquireResult>>,

@@ -1,10 +1,10 @@
 //! The client API: the `Kv` service of `kv.v1`.
 //!
 //! * `grpc_handlers` implements the service's trait and its unary RPCs, and `operate_stream`
-//!   implements the `Operate` stream. Both use `dispatch` to pass operations to the cores (the
-//!   state machines that run this node's replicas) and to encode the results.
-//! * `scan` and `page_token` implement range scans, `transact` implements transactions and views
-//!   (read-only snapshots), and `lease` and `lease_acquire` implement leases.
+//!   implements the `Operate` stream. Both use `dispatch` to pass operations to the cores and to
+//!   encode the results.
+//! * `scan` and `page_token` implement range scans, `transact` implements transactions and views,
+//!   and `lease` and `lease_acquire` implement leases.
 //! * `redis_support` and `key_count` have additional calls for the Redis front end, which uses the
 //!   same code paths as gRPC clients.
 

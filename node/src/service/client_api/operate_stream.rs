@@ -60,7 +60,7 @@ struct OperateState {
     in_flight: AtomicUsize,
     capacity_freed: Notify,
     /// Set when the client must be sent the node's current time, from which it timestamps its op
-    /// ids (idempotency keys). The client requests this with a message without operations.
+    /// ids. The client requests this with a message without operations.
     stamp_needed: AtomicBool,
     /// Set when the client has stopped sending: `Some(Ok)` after a clean end, `Some(Err)` after an
     /// invalid message.
@@ -410,8 +410,8 @@ struct OperateResponder {
     node_closing: watch::Receiver<bool>,
     conn_closing: Option<watch::Receiver<bool>>,
     /// Signals a jump of the node's clock, after which the client is sent the new time immediately.
-    /// The client may stay idle for hours, and would otherwise timestamp its next op id
-    /// (idempotency key) from an outdated time.
+    /// The client may stay idle for hours, and would otherwise timestamp its next op id from an
+    /// outdated time.
     stamp_jumps: watch::Receiver<()>,
     finished: bool,
     _reader: AbortOnDrop,

@@ -63,8 +63,8 @@ impl ShardOp {
         }
     }
 
-    /// Returns a copy of the operation with the given op id (idempotency key), so that it takes
-    /// effect only once if it is retried. Reads are unchanged.
+    /// Returns a copy of the operation with the given op id, so that it takes effect only once if
+    /// it is retried. Reads are unchanged.
     pub(crate) fn with_op_id(&self, op_id: Option<kv::OpId>) -> Self {
         let mut op = self.clone();
         match &mut op {
@@ -83,9 +83,9 @@ impl ShardOp {
     /// Returns the operation without its value, for repeating a write that has already been
     /// applied.
     ///
-    /// A shard that applied the write recognizes it by the op id (idempotency key) alone. If the
-    /// shard no longer remembers the op id, the operation has no effect, because it is conditional
-    /// on a value that no key has.
+    /// A shard that applied the write recognizes it by the op id alone. If the shard no longer
+    /// remembers the op id, the operation has no effect, because it is conditional on a value that
+    /// no key has.
     pub(crate) fn without_value(mut self) -> Self {
         if let Self::ChangeFields(kv::ChangeFields { key, op_id, .. })
         | Self::Delete(kv::Delete { key, op_id, .. })

@@ -1,5 +1,4 @@
-//! Serves transactions, checks of their conditions, and the opening and closing of views (read-only
-//! snapshots of a keyspace).
+//! Serves transactions, checks of their conditions, and the opening and closing of views.
 
 use std::time::Duration;
 
@@ -21,8 +20,7 @@ use crate::cores::RequestKind;
 use crate::service::CallContext;
 use crate::service::KvService;
 
-/// The index of the core (replica thread) that receives all requests to close a view, which is a
-/// read-only snapshot. It notifies the other cores.
+/// The index of the core that receives all requests to close a view. It notifies the other cores.
 const CLOSING_CORE: usize = 0;
 
 /// Builds the request that checks whether a transaction's conditions on one shard hold.
@@ -83,8 +81,7 @@ impl KvService {
         }
     }
 
-    /// Opens a view (a read-only snapshot) of a keyspace. The node's replica threads take turns
-    /// coordinating new views.
+    /// Opens a view of a keyspace. The node's replica threads take turns coordinating new views.
     pub(in crate::service) async fn open_view(
         &self,
         keyspace: &str,
@@ -124,7 +121,7 @@ impl KvService {
         })
     }
 
-    /// Closes a view (a read-only snapshot of a keyspace) on all nodes that hold it.
+    /// Closes a view on all nodes that hold it.
     pub(super) async fn close_view(
         &self,
         token: &[u8],

@@ -203,8 +203,7 @@ fn digest_read(
     }
 }
 
-/// Returns a session (a read's requirement on how recent the data must be) that makes the read wait
-/// until the replica has all writes in `after`.
+/// Returns a session that makes the read wait until the replica has all writes in `after`.
 fn session_waiting_for(after: VersionVector) -> ShardSession {
     ShardSession {
         after,

@@ -79,8 +79,7 @@ struct WatchTask {
     positions: ShardPositions,
     registration: WatcherRegistration,
     sender: EventSender,
-    /// The number of changes to unwatched keys since the client was last sent a revision (the token
-    /// from which it can resume the watch).
+    /// The number of changes to unwatched keys since the client was last sent a revision.
     skipped: u64,
     /// Whether a map that is too large for one value is reported without its fields.
     lists_large_maps: bool,
@@ -235,9 +234,9 @@ impl WatchTask {
 
     /// Waits for changes, and returns the shards to read.
     ///
-    /// If nothing changes for `idle_timeout`, this sends the client its current revision (resume
-    /// token), unless the queue to the client is full. It then returns all shards, so that a missed
-    /// notification cannot hide a change for long.
+    /// If nothing changes for `idle_timeout`, this sends the client its current revision, unless
+    /// the queue to the client is full. It then returns all shards, so that a missed notification
+    /// cannot hide a change for long.
     async fn wait_for_changes(&mut self, idle_timeout: Duration) -> BTreeSet<ShardId> {
         if let Ok(changed) =
             tokio::time::timeout(idle_timeout, self.registration.wait_for_change()).await
@@ -342,7 +341,7 @@ impl WatchTask {
     }
 
     /// Converts one shard's changes to watch events, and advances the watch past them. Each event
-    /// carries the revision (resume token) from which a watch continues after it.
+    /// carries the revision from which a watch continues after it.
     fn emit_events(
         &mut self,
         shard: ShardId,

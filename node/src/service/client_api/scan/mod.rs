@@ -75,7 +75,7 @@ enum ScanSource {
     /// The current state of the shards, together with stamps: tokens with which a transaction later
     /// checks that the scanned range has not changed.
     Stamped,
-    /// A read-only snapshot of the keyspace (a view) that the client opened earlier.
+    /// A view that the client opened earlier.
     View(ViewHandle),
 }
 
@@ -254,7 +254,7 @@ impl ScanPlan {
     }
 
     /// Returns the position to store in a page token: the next key. If the scan reads a mirror, the
-    /// key is preceded by the generation (the number of the mirror's snapshot that is being read).
+    /// key is preceded by the mirror's generation.
     fn token_position(&self, next: &[u8]) -> Vec<u8> {
         match self.source {
             ScanSource::Level(ReadLevel::Mirror { generation }) => {
@@ -264,9 +264,9 @@ impl ScanPlan {
         }
     }
 
-    /// Makes all pages of a scan read the same generation (numbered snapshot) of a mirror: the
-    /// current one on the first page, and the one in the page token afterwards. Fails if the mirror
-    /// is older than the read's staleness bound.
+    /// Makes all pages of a scan read the same generation of a mirror: the current one on the first
+    /// page, and the one in the page token afterwards. Fails if the mirror is older than the read's
+    /// staleness bound.
     fn pin_generation(
         &mut self,
         stamp: MirrorReadInfo,
@@ -283,9 +283,8 @@ impl ScanPlan {
         let mut pinned = stamp;
         if !is_first {
             let (generation, from) = self.from.split_first_chunk::<8>().ok_or_else(|| {
-                let message = "invalid page token: this scan reads from a mirror (a read-only copy), but the token did not come from \
-                    a scan of a mirror; restart the \
-                    scan without a page token";
+                let message = "invalid page token: this scan reads from a mirror, but the token did not come from \
+                    a scan of a mirror; restart the scan without a page token";
                 ApiError::invalid("BAD_PAGE_TOKEN", message)
             })?;
             pinned.generation = u64::from_be_bytes(*generation);
