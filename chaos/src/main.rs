@@ -98,7 +98,7 @@ enum Command {
     /// Partition the zone that holds the leaders of a sync keyspace, and measure the failover time.
     #[cfg(feature = "local")]
     Leader(meridian_chaos::processes::failover::FailoverArgs),
-    /// Kill a mirror (a read-only copy of a snapshot keyspace) during transfers, and check that it never serves a partial snapshot.
+    /// Kill a mirror during transfers, and check that it never serves a partial snapshot.
     #[cfg(feature = "local")]
     Mirrors(meridian_chaos::processes::mirrors::MirrorsArgs),
     /// Send Redis commands while leaders are killed and partitioned, and check that each takes effect at most once.

@@ -1,5 +1,5 @@
-//! Checks that a backup contains exactly one complete, consistent snapshot (a cut) of its keyspace,
-//! and that every zone returns the same data after a restore.
+//! Checks that a backup contains exactly one complete cut of its keyspace, and that every zone
+//! returns the same data after a restore.
 //!
 //! * *One cut.* Each shard of the backup contains, key by key, the state of its Raft group at the
 //!   log index at which the snapshot was taken. The shard also records that index, because the next

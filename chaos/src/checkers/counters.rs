@@ -35,8 +35,8 @@ pub struct CounterUpdate {
 pub(super) struct CounterChecker {
     updates: BTreeMap<u128, CounterUpdate>,
     visibility: WriteVisibility,
-    /// For each counter reset, by op id: the write ids (dots) under which it was applied, each with
-    /// the number of mirror promotions that preceded its keyspace.
+    /// For each counter reset, by op id: the dots under which it was applied, each with the number
+    /// of mirror promotions that preceded its keyspace.
     resets: BTreeMap<u128, BTreeMap<Dot, usize>>,
 }
 
@@ -58,7 +58,7 @@ impl CounterChecker {
     }
 
     /// Records that a replica has applied a counter update. `era` is the number of mirror
-    /// promotions (failovers) that preceded the replica's keyspace.
+    /// promotions that preceded the replica's keyspace.
     pub(super) fn record_effect(&mut self, effect: &ObservedEffect, era: usize) {
         let Some(id) = effect.op_id.map(|op_id| op_id.id) else {
             return;

@@ -1,11 +1,10 @@
-//! Checks that write ids (dots) are unique in a shard, and that every Raft group applies them
-//! without gaps (invariant 3).
+//! Checks that dots are unique in a shard, and that every Raft group applies them without gaps
+//! (invariant 3).
 //!
-//! A dot consists of an incarnation (the id under which one group numbers its writes) and a
-//! sequence number. A group's replicas apply the same log, so the first replica that reports an
-//! entry represents the group, and every other replica must report the same writes for that entry.
-//! Anti-entropy advances a group's version vector, and with it the next expected sequence number of
-//! an incarnation. Only then is a gap allowed.
+//! A dot consists of an incarnation and a sequence number. A group's replicas apply the same log,
+//! so the first replica that reports an entry represents the group, and every other replica must
+//! report the same writes for that entry. Anti-entropy advances a group's version vector, and with
+//! it the next expected sequence number of an incarnation. Only then is a gap allowed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,7 +27,7 @@ pub(super) struct ObservedEffect {
     pub(super) dot: Dot,
     /// The key that was written.
     pub(super) key: Bytes,
-    /// The idempotency key that the client attached to the write, if there is one.
+    /// The op id that the client attached to the write, if there is one.
     pub(super) op_id: Option<OpId>,
 }
 
@@ -39,29 +38,28 @@ impl ObservedEffect {
     }
 }
 
-/// A write id (dot) together with its original shard. The keyspace need not be included: a run has
-/// one keyspace, and those that replace it in mode changes or failovers share its space of dots.
+/// A dot together with its original shard. The keyspace need not be included: a run has one
+/// keyspace, and those that replace it in mode changes or failovers share its space of dots.
 type ShardDot = (ShardId, Dot);
 
 #[derive(Debug, Default)]
 struct GroupDotLog {
     /// The ids of the writes in each log entry, in order, by log index.
     entries: BTreeMap<u64, Vec<Dot>>,
-    /// The last sequence number that the group applied from each incarnation (the id under which a
-    /// group numbers its writes).
+    /// The last sequence number that the group applied from each incarnation.
     last: BTreeMap<Incarnation, u64>,
     /// Whether the group has ever started anti-entropy.
     ran_anti_entropy: bool,
     /// Whether anti-entropy is in progress according to the latest report. A leader may crash
     /// before it reports the end.
     in_anti_entropy: bool,
-    /// The sources of writes (incarnations) whose sequence numbers have skipped ahead since
-    /// anti-entropy was last reported to start or finish.
+    /// The incarnations whose sequence numbers have skipped ahead since anti-entropy was last
+    /// reported to start or finish.
     jumped: BTreeSet<Incarnation>,
 }
 
-/// Detects write ids (dots) that are reused or applied out of sequence. Records every applied dot,
-/// and the progress of each Raft group and replica.
+/// Detects dots that are reused or applied out of sequence. Records every applied dot, and the
+/// progress of each Raft group and replica.
 #[derive(Debug, Default)]
 pub(super) struct DotChecker {
     uses: BTreeMap<ShardDot, (Bytes, Option<OpId>)>,

@@ -11,8 +11,8 @@ use meridian_core::ids::{KeyspaceId, ShardId};
 
 use crate::sim::keyspace_history::KeyspaceLineage;
 
-/// The position of a consistent snapshot (cut) in each shard's Raft log: the first and the last
-/// index at which the shard took that snapshot.
+/// The position of a cut in each shard's Raft log: the first and the last index at which the shard
+/// took its snapshot.
 pub type CutIndexes = BTreeMap<ShardId, (u64, u64)>;
 
 /// The writes that a promoted mirror lacked and later recovered from the old home zone, by key, as
@@ -35,7 +35,7 @@ pub struct FinalClusterState {
     /// Whether last-writer-wins was in effect at some time during the run.
     pub used_lww: bool,
     /// The writes that the current keyspace recovered from the old home zone, if it was created by
-    /// promoting a mirror (a failover).
+    /// promoting a mirror.
     pub recovered: Option<RecoveredWrites>,
     /// A zone that was permanently lost, along with the writes that no other zone had received.
     pub retired: Option<ZoneId>,

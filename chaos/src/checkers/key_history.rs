@@ -1,8 +1,8 @@
 //! The history of one key, expressed as sets of its writes. The end-of-run checkers operate on
 //! these sets.
 //!
-//! Invariant: the writes are sorted by their unique id (dot), and every [`BitSet`] of a key
-//! contains positions in that list.
+//! Invariant: the writes are sorted by dot, and every [`BitSet`] of a key contains positions in
+//! that list.
 
 use bytes::Bytes;
 use meridian_causal::{CausalContext, Content, Dot, OpId, SiblingSet};
@@ -19,7 +19,7 @@ pub(super) struct KeyWrite<'a> {
     pub(super) dot: Dot,
     /// The index of the write's operation in the history.
     pub(super) number: usize,
-    /// The idempotency key that the client attached to the write.
+    /// The op id that the client attached to the write.
     pub(super) op_id: OpId,
     /// The value or tombstone that was written.
     pub(super) content: &'a Content,

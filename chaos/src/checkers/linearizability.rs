@@ -11,8 +11,8 @@
 //! * No read returns a write that no client had started.
 //!
 //! Writes whose history ended in a delete may be missing from a context, because the key's record
-//! may have been garbage-collected. They still must not reappear. In addition, the write ids (dots)
-//! that a zone assigns to the writes of a key increase in real-time order.
+//! may have been garbage-collected. They still must not reappear. In addition, the dots that a zone
+//! assigns to the writes of a key increase in real-time order.
 
 use std::collections::BTreeMap;
 
@@ -204,8 +204,8 @@ fn check_read(
     Ok(())
 }
 
-/// Checks that the sequence numbers that one source (incarnation) assigns to a key's writes follow
-/// real time: a write that is sent after another was acknowledged must not get a smaller number.
+/// Checks that the sequence numbers that one incarnation assigns to a key's writes follow real
+/// time: a write that is sent after another was acknowledged must not get a smaller number.
 /// Iterates from the greatest write id down.
 fn check_dots(key: &KeyHistory<'_>) -> CheckerResult {
     let mut acked: Option<(u64, meridian_causal::Dot)> = None;

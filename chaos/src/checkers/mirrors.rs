@@ -1,9 +1,8 @@
-//! Checks that a read-only mirror returns exactly one complete, consistent snapshot (a cut) of the
-//! home zone's data (invariant 6).
+//! Checks that a read-only mirror returns exactly one complete cut of the home zone's data
+//! (invariant 6).
 //!
-//! Each response from a mirror names the id of its snapshot (the view) and the number of the
-//! mirror's copy of it (the generation). The response is compared with the past states of the Raft
-//! groups that `cut_history` records:
+//! Each response from a mirror names the id of its view and the mirror's generation. The response
+//! is compared with the past states of the Raft groups that `cut_history` records:
 //!
 //! * Each key in the response must have the state that the home zone's group had at the log index
 //!   of that view, neither a later nor an earlier one.
@@ -26,18 +25,17 @@ use crate::sim::history::ClientAction;
 use crate::sim::keyspace_history::PromotedKeyspace;
 use crate::sim::violation::{CheckerResult, Violation};
 
-/// Identifies a mirror's numbered copy of one snapshot (a generation) by keyspace, zone and
-/// generation number.
+/// Identifies a mirror's generation by keyspace, zone and generation number.
 type MirrorGenerationId = (KeyspaceId, usize, u64);
 
-/// Checks mirror responses against the home zone's snapshots, and that each of a mirror's numbered
-/// copies (generations) always refers to the same snapshot.
+/// Checks mirror responses against the home zone's snapshots, and that each of a mirror's
+/// generations always refers to the same snapshot.
 #[derive(Debug, Default)]
 pub(super) struct MirrorChecker {
     views: BTreeMap<MirrorGenerationId, u64>,
     /// The number of mirror responses checked.
     pub(super) checked: u64,
-    /// The mirrors' numbered snapshot copies (generations) that the checked responses came from.
+    /// The mirrors' generations that the checked responses came from.
     pub(super) generations: BTreeSet<MirrorGenerationId>,
 }
 

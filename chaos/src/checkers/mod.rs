@@ -145,8 +145,8 @@ impl RunObserver {
         }
     }
 
-    /// Returns, for each keyspace created by promoting a mirror, the log indexes of the consistent
-    /// snapshot (cut) that it was created from.
+    /// Returns, for each keyspace created by promoting a mirror, the log indexes of the cut that it
+    /// was created from.
     pub fn cuts(&self) -> BTreeMap<KeyspaceId, CutIndexes> {
         let cut =
             |promoted: &PromotedKeyspace| self.cuts.cut(promoted.predecessor, promoted.point.view);
@@ -432,8 +432,8 @@ impl RunObserver {
         backups::check_cut(&self.cuts, now, backup)
     }
 
-    /// Returns the number of mirror responses checked, and the number of distinct snapshot copies
-    /// (mirror generations) that they came from.
+    /// Returns the number of mirror responses checked, and the number of distinct generations that
+    /// they came from.
     pub fn mirror_check_counts(&self) -> (u64, u64) {
         let generations = self.mirrors.generations.len().saturating_as::<u64>();
         (self.mirrors.checked, generations)

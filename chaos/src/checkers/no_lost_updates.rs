@@ -2,9 +2,8 @@
 //!
 //! The check has two parts:
 //!
-//! * A write without a causal context (which identifies the versions that its client has read)
-//!   replaces at most one version if any of the replaced versions is live. Otherwise it would
-//!   resolve a conflict that no client has read.
+//! * A write without a causal context replaces at most one version if any of the replaced versions
+//!   is live. Otherwise it would resolve a conflict that no client has read.
 //! * If a read's context covers a version that the read did not return, the context must also cover
 //!   a write that replaced that version. Otherwise the version was lost in a merge.
 //!

@@ -1,6 +1,5 @@
 //! Checks that an operation takes effect at most once within a zone, despite retries, leader
-//! changes and restarts (invariant 8). An operation is identified by its idempotency key, the op
-//! id.
+//! changes and restarts (invariant 8). An operation is identified by its op id.
 //!
 //! When a mode change replaces a keyspace with a new one, an operation takes effect in at most one
 //! of them, regardless of zone. Promoting a mirror is an exception: the new keyspace may not know
@@ -16,8 +15,8 @@ use crate::sim::history::OperationHistory;
 use crate::sim::keyspace_history::KeyspaceLineage;
 use crate::sim::violation::{CheckerResult, Violation};
 
-/// One execution of a client operation: the write id (dot) that it got, and the keyspace and zone
-/// that assigned this id.
+/// One execution of a client operation: the dot that it got, and the keyspace and zone that
+/// assigned this id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct OpExecution {
     keyspace: KeyspaceId,
@@ -25,8 +24,7 @@ struct OpExecution {
     dot: Dot,
 }
 
-/// Records the write ids (dots) assigned to each operation, and detects operations that took effect
-/// twice.
+/// Records the dots assigned to each operation, and detects operations that took effect twice.
 #[derive(Debug, Default)]
 pub(super) struct OpIdChecker {
     executions: BTreeMap<OpId, Vec<OpExecution>>,
@@ -101,8 +99,8 @@ impl OpIdChecker {
     }
 }
 
-/// Checks that no two operations on a key were acknowledged with the same write id (dot). Each
-/// operation gets one response, which contains one dot.
+/// Checks that no two operations on a key were acknowledged with the same dot. Each operation gets
+/// one response, which contains one dot.
 pub(super) fn check_receipts(history: &OperationHistory) -> CheckerResult {
     let mut owners: BTreeMap<(&[u8], Dot), usize> = BTreeMap::new();
     for (number, operation) in history.operations.iter().enumerate() {

@@ -3,8 +3,7 @@
 //!
 //! * A shard has three replicas in a zone with three or more usable nodes, and one to three in a
 //!   smaller zone. A group that spans zones has one replica in each of them.
-//! * With three or more zones, no zone has half of the voters of the control group (the Raft group
-//!   that stores the cluster metadata).
+//! * With three or more zones, no zone has half of the voters of the control group.
 //! * A draining node has no replicas, unless no other node in its zone can take them.
 //! * The nodes of a zone differ by at most one in their number of replicas, and by at most one in
 //!   their number of mirrored shards.
@@ -84,8 +83,8 @@ fn find_wrong_count(catalog: &Catalog, keyspace: &Keyspace, group: &GroupRecord)
     })
 }
 
-/// Describes a zone whose loss would leave the cluster metadata's Raft group (the control group)
-/// without a quorum, although three or more zones can vote.
+/// Describes a zone whose loss would leave the control group without a quorum, although three or
+/// more zones can vote.
 fn find_quorum_critical_zone(catalog: &Catalog) -> Option<String> {
     let zones = catalog.zones.keys();
     let mut zones = zones.filter(|zone| catalog.eligible_nodes(**zone).next().is_some());

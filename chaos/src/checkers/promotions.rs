@@ -3,7 +3,7 @@
 //! `docs/internals/snapshot-mirroring.md`).
 //!
 //! * *One cut.* When the new keyspace takes over the name, it contains, key by key, exactly the
-//!   state of the old keyspace at the consistent snapshot (cut) that the mirror was serving.
+//!   state of the old keyspace at the cut that the mirror was serving.
 //! * *Fencing.* Once every Raft group of the old keyspace has reported its last write, that
 //!   keyspace serves no linearizable operation that is sent later.
 //! * *Recovered writes.* A write that the old home zone made after the cut is recovered and listed

@@ -53,8 +53,8 @@ impl ValueOperations {
 /// they wrote or read. The empty value represents an absent key.
 type RegisterHistories<'a> = BTreeMap<&'a Bytes, BTreeMap<Bytes, ValueOperations>>;
 
-/// Checks that every register (a key that a single zone overwrites and reads) is linearizable,
-/// except those of `wiped_zones`, which lost their only disk.
+/// Checks that every register is linearizable, except those of `wiped_zones`, which lost their only
+/// disk.
 pub(super) fn check(
     history: &OperationHistory,
     lineage: &KeyspaceLineage,

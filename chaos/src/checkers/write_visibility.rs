@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use meridian_core::ids::GroupId;
 
-/// A set of client operations, identified by their idempotency keys (op ids).
+/// A set of client operations, identified by their op ids.
 type OpIdSet = BTreeSet<u128>;
 
 /// Tracks where and in which order operations took effect, to determine which of them each

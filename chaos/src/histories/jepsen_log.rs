@@ -34,8 +34,8 @@ pub struct JepsenOperation {
     pub response: Edn,
 }
 
-/// The Jepsen process number under which a worker (a sequential client) currently runs. The number
-/// changes after each operation with an unknown outcome.
+/// The Jepsen process number under which a worker currently runs. The number changes after each
+/// operation with an unknown outcome.
 #[derive(Clone, Copy, Debug)]
 pub struct JepsenProcess {
     number: u64,
@@ -120,7 +120,7 @@ fn event_to_edn(entry: &JepsenOperation, is_invoke: bool, time: u64, index: u64)
 /// Parses a history in Jepsen's format into operations.
 ///
 /// An operation that was invoked but never completed has an unknown outcome. Lines whose `:process`
-/// is not a number, such as those of Jepsen's fault injector (the nemesis), are skipped.
+/// is not a number, such as those of Jepsen's nemesis, are skipped.
 pub fn read(text: &str) -> Result<Vec<JepsenOperation>, HistoryError> {
     let mut pending: BTreeMap<u64, usize> = BTreeMap::new();
     let mut entries: Vec<JepsenOperation> = Vec::new();

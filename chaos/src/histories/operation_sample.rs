@@ -13,6 +13,6 @@ pub struct OperationSample {
     pub return_ns: u64,
     /// The reason for the failure, or `None` if the operation succeeded.
     pub error: Option<String>,
-    /// Whether the operation returned more than one value (siblings).
+    /// Whether the operation returned siblings.
     pub conflict: bool,
 }

@@ -1,11 +1,10 @@
 //! Records the outcome of every write of an experiment, and checks that the data in a zone is
 //! consistent with those outcomes.
 //!
-//! Every write carries a causal context (a token that identifies the versions that the writer has
-//! seen), so the values that it replaces are known exactly. These rules can therefore be checked
-//! without knowing the order in which the writes took effect:
-//! * An acknowledged write is either readable, with the dot (unique write id) from its
-//!   acknowledgment, or replaced by a write that took effect.
+//! Every write carries a causal context, so the values that it replaces are known exactly. These
+//! rules can therefore be checked without knowing the order in which the writes took effect:
+//! * An acknowledged write is either readable, with the dot from its acknowledgment, or replaced by
+//!   a write that took effect.
 //! * A write took effect if it was acknowledged, or if any client has read its value.
 //! * A value is not readable if an acknowledged write replaced it, if its write was definitely
 //!   rejected, or if no client wrote it.
@@ -17,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The outcome of a write, as reported to the writer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WriteOutcome {
-    /// The write took effect. Holds the dot (unique write id) from its acknowledgment.
+    /// The write took effect. Holds the dot from its acknowledgment.
     Acknowledged(String),
     /// The write may or may not have taken effect.
     Unknown,
@@ -47,7 +46,7 @@ pub struct WriteAttempt {
 pub struct ObservedSibling {
     /// The value of the sibling.
     pub value: String,
-    /// The dot (unique id) of the write that created the sibling.
+    /// The dot of the write that created the sibling.
     pub dot: String,
 }
 

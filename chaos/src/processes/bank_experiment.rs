@@ -57,7 +57,7 @@ pub struct BankArgs {
     /// Number of concurrent clients.
     #[arg(long, default_value_t = 64)]
     pub clients: u64,
-    /// Number of core threads (the threads that run Raft groups) per node.
+    /// Number of core threads per node.
     #[arg(long, default_value_t = 1)]
     pub core_threads: u32,
     /// Write the history of operations to this file.

@@ -33,7 +33,7 @@ pub struct ClusterConfig {
     pub program: Option<PathBuf>,
     /// The directory that contains all files of the cluster.
     pub dir: PathBuf,
-    /// The number of core threads (the threads that run Raft groups) per node.
+    /// The number of core threads per node.
     pub core_threads: u32,
     /// The `N` of the first loopback subnet, 127.78.`N`.0/24, that is tried in the search for free
     /// addresses.

@@ -63,9 +63,8 @@ async fn unreplicated_entries(admin: &Admin, keyspace: &str) -> Option<u64> {
     Some(entries)
 }
 
-/// Returns the distinct pairs of digest (a hash of the keyspace's data) and key count that the
-/// zones report, or `None` if a zone did not respond. There is exactly one pair if all zones have
-/// the same data.
+/// Returns the distinct pairs of digest and key count that the zones report, or `None` if a zone
+/// did not respond. There is exactly one pair if all zones have the same data.
 async fn fetch_digests(admin: &Admin, keyspace: &str) -> Option<BTreeSet<(String, u64)>> {
     let request = wire::DigestRequest {
         keyspace: keyspace.to_owned(),

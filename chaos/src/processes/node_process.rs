@@ -29,7 +29,7 @@ pub struct LaunchConfig {
     pub output: PathBuf,
     /// The file that receives the node's log. A restarted node appends to it.
     pub log: PathBuf,
-    /// The number of core threads (the threads that run Raft groups).
+    /// The number of core threads.
     pub core_threads: u32,
     /// Whether the node allows network fault injection.
     pub allow_faults: bool,

@@ -2,10 +2,9 @@
 //! Each writer uses one zone. It repeatedly overwrites its own keys, and occasionally writes a
 //! contended key that all writers share.
 //!
-//! Each write passes a causal context, a token that identifies the versions that it replaces. On
-//! its own keys, a writer passes the context of its last acknowledged write without reading. After
-//! an unknown outcome it reads the key first. On a contended key it always reads first, and
-//! replaces all values that it read.
+//! Each write passes a causal context. On its own keys, a writer passes the context of its last
+//! acknowledged write without reading. After an unknown outcome it reads the key first. On a
+//! contended key it always reads first, and replaces all values that it read.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

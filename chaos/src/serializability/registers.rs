@@ -441,8 +441,8 @@ impl<'a, 'b> VersionOrder<'a, 'b> {
         }
     }
 
-    /// Returns when the transaction of `access` completed, and the junction (the auxiliary node
-    /// that precedes all later writes) of the last version that it read or wrote.
+    /// Returns when the transaction of `access` completed, and the junction of the last version
+    /// that it read or wrote.
     ///
     /// Returns `None` if the version's writer started only after the access completed, because that
     /// is a different anomaly.

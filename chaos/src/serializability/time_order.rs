@@ -20,8 +20,8 @@ pub(super) struct JunctionTimeline {
 }
 
 impl JunctionTimeline {
-    /// Adds a junction (an auxiliary node) to `graph` for each of `times`, which must be sorted,
-    /// and an edge from each junction to the next.
+    /// Adds a junction to `graph` for each of `times`, which must be sorted, and an edge from each
+    /// junction to the next.
     pub(super) fn new(
         graph: &mut GraphBuilder,
         times: impl Iterator<Item = u64>,
@@ -47,8 +47,8 @@ impl JunctionTimeline {
     }
 }
 
-/// Creates an edge that leaves a junction (an auxiliary node between transactions). It only
-/// continues the dependency that entered the junction.
+/// Creates an edge that leaves a junction. It only continues the dependency that entered the
+/// junction.
 pub(super) const fn pass_through(to: usize, layer: EvidenceLayer, label: EdgeLabel) -> Edge {
     Edge {
         to,

@@ -1,10 +1,9 @@
 //! A simulated key-value client, which chooses its next operation and interprets the responses.
 //!
 //! The client is a closed loop: it runs one operation at a time and pauses before the next. A retry
-//! carries the same op id (idempotency key) and is sent to another node of the zone. An
-//! unconditional write may also be retried in another zone (protocol rule 17). Like a real client,
-//! it remembers the causal contexts that it received and writes with them, whether they are fresh
-//! or stale.
+//! carries the same op id and is sent to another node of the zone. An unconditional write may also
+//! be retried in another zone (protocol rule 17). Like a real client, it remembers the causal
+//! contexts that it received and writes with them, whether they are fresh or stale.
 
 use std::collections::BTreeMap;
 
@@ -31,9 +30,8 @@ use crate::sim::scenario::{Scenario, WorkloadProfile};
 /// operation on a register (a key that is only read and overwritten).
 const FIRST_REGISTER_KIND: u64 = 96;
 
-/// The fraction of operations that use registers (keys that are only read and overwritten) when a
-/// fault-injection experiment sets the operation mix. Registers are the best test of which values
-/// reads return.
+/// The fraction of operations that use registers when a fault-injection experiment sets the
+/// operation mix. Registers are the best test of which values reads return.
 const REGISTER_SHARE: f64 = 0.3;
 
 /// The keys that the key-value clients of a run use.
@@ -166,8 +164,7 @@ impl KeyValueClient {
         self.rng.exponential(self.profile.think_ns)
     }
 
-    /// Chooses the client's next action. `stamp_ms` is the timestamp for the op id (idempotency
-    /// key) of a new write.
+    /// Chooses the client's next action. `stamp_ms` is the timestamp for the op id of a new write.
     pub fn next_action(&mut self, keys: &WorkloadKeys, stamp_ms: u64) -> ClientAction {
         if self.rng.chance(0.08) {
             return self.visit_action(keys);

@@ -18,7 +18,7 @@ pub struct ClockMessage {
 }
 
 /// The clock state of one node: its hardware clocks, the time that a majority of the nodes agrees
-/// on, and the clock that timestamps op ids (idempotency keys).
+/// on, and the clock that timestamps op ids.
 #[derive(Debug)]
 pub struct SimClusterClock {
     node: NodeId,
@@ -102,7 +102,7 @@ impl SimClusterClock {
         self.agreed.is_certain
     }
 
-    /// Returns the timestamp for an op id (the idempotency key of a write) that is generated now.
+    /// Returns the timestamp for an op id that is generated now.
     pub fn stamp_ms(&self, virtual_ns: u64) -> u64 {
         if self.injected_bugs.stamps_by_wall_clock.is_on() {
             self.hardware.now(virtual_ns).wall_ms
@@ -111,8 +111,8 @@ impl SimClusterClock {
         }
     }
 
-    /// Advances the clock that timestamps op ids (idempotency keys), given the timestamp of an op
-    /// id that this node applied or that another node has seen.
+    /// Advances the clock that timestamps op ids, given the timestamp of an op id that this node
+    /// applied or that another node has seen.
     pub fn observe_stamp(&mut self, virtual_ns: u64, stamp_ms: u64) {
         let updated = self.stamps.advanced_to(self.now(virtual_ns), stamp_ms);
         self.stamps = updated.unwrap_or(self.stamps);

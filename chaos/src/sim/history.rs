@@ -29,7 +29,7 @@ pub enum ClientAction {
         content: Content,
         /// Which existing versions the write replaces.
         intent: WriteIntent,
-        /// The op id (idempotency key) of the write, which is the same for all attempts.
+        /// The op id of the write, which is the same for all attempts.
         op_id: OpId,
         /// The TTL, counted from the timestamp of the write.
         ttl_ms: Option<u64>,
@@ -129,7 +129,7 @@ impl Operation {
         }
     }
 
-    /// Returns the server's acknowledgment (receipt) if the operation is a write that succeeded.
+    /// Returns the receipt if the operation is a write that succeeded.
     pub const fn receipt(&self) -> Option<&Receipt> {
         match &self.outcome {
             OperationOutcome::Written(receipt) => Some(receipt),

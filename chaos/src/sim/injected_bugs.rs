@@ -10,7 +10,7 @@ pub enum InjectedBug {
     LoseSibling,
     /// Writes are acknowledged before they are durable.
     AckBeforeDurable,
-    /// A restart discards the op ids (idempotency keys) of applied writes.
+    /// A restart discards the op ids of applied writes.
     ForgetOpIds,
     /// A transaction commits without validating the key ranges that it read.
     SkipRangeValidation,
@@ -117,7 +117,7 @@ pub enum InjectedBug {
     RedoForgotten,
     /// A counter TTL set in one zone does not apply to increments from other zones.
     EndsStayHere,
-    /// Writes from a retired (permanently removed) zone are still accepted.
+    /// Writes from a retired zone are still accepted.
     HeedRetired,
     /// The remaining zones skip anti-entropy when a zone is retired.
     RetireWithoutComparing,

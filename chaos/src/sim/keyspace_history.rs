@@ -58,7 +58,7 @@ pub struct PromotedKeyspace {
     pub predecessor: KeyspaceId,
     /// The zone of the mirror.
     pub zone: ZoneId,
-    /// The snapshot (mirror generation) at which the mirror was frozen when it was promoted.
+    /// The generation at which the mirror was frozen when it was promoted.
     pub point: PromotionPoint,
     /// The zone's copy of an earlier keyspace, if that was promoted because the mirror had no snapshot.
     pub retained: Option<FallbackSource>,
@@ -70,7 +70,7 @@ pub fn is_in_first_era(keyspace: KeyspaceId, first_promoted: Option<KeyspaceId>)
     first_promoted.is_none_or(|first_promoted| keyspace < first_promoted)
 }
 
-/// The number of alters (changes of the keyspace's replication policy) in a run, by outcome.
+/// The number of alters in a run, by outcome.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PolicyChangeCounts {
     /// Policy changes that got as far as creating a new keyspace to replace the current one.
@@ -114,9 +114,8 @@ pub struct KeyspaceLineage {
     /// For each keyspace created by promoting a mirror, the time since which it is known to have
     /// all writes of the keyspace that it replaced.
     caught_up_ns: BTreeMap<KeyspaceId, u64>,
-    /// The keyspace that had the name `default` when the cluster reached the feature level (cluster
-    /// version) `HANDOVER`, from which a replacement keyspace inherits leases and transaction op
-    /// ids.
+    /// The keyspace that had the name `default` when the cluster reached the feature level
+    /// `HANDOVER`, from which a replacement keyspace inherits leases and transaction op ids.
     serving_at_upgrade: Option<KeyspaceId>,
 }
 
@@ -153,8 +152,8 @@ impl KeyspaceLineage {
         }
     }
 
-    /// Updates the recorded keyspaces from a node's catalog (cluster metadata). Returns the new
-    /// keyspace if this catalog is the first to show that the promotion of a mirror has completed.
+    /// Updates the recorded keyspaces from a node's catalog. Returns the new keyspace if this
+    /// catalog is the first to show that the promotion of a mirror has completed.
     pub fn observe(&mut self, now: u64, catalog: &Catalog) -> Option<PromotedKeyspace> {
         if catalog.revision <= self.revision {
             return None;
@@ -235,8 +234,8 @@ impl KeyspaceLineage {
         }
     }
 
-    /// Returns the keyspace that has the name `default` in the newest catalog (cluster metadata),
-    /// and therefore serves the clients.
+    /// Returns the keyspace that has the name `default` in the newest catalog, and therefore serves
+    /// the clients.
     pub const fn serving(&self) -> KeyspaceId {
         self.serving
     }
@@ -306,8 +305,7 @@ impl KeyspaceLineage {
             .is_some_and(|info| info.is_opened)
     }
 
-    /// Returns the keyspaces that completed mirror promotions (failovers) have created, oldest
-    /// first.
+    /// Returns the keyspaces that completed mirror promotions have created, oldest first.
     pub fn promotions(&self) -> impl DoubleEndedIterator<Item = &PromotedKeyspace> {
         let all = self.promotions.values();
         all.filter(|promoted| self.is_opened(promoted.keyspace))
@@ -318,19 +316,19 @@ impl KeyspaceLineage {
         self.promotions().map(|promotion| promotion.keyspace).next()
     }
 
-    /// Returns the oldest keyspace whose leases and transaction op ids (idempotency keys)
-    /// `keyspace` has inherited through changes of the replication policy.
+    /// Returns the oldest keyspace whose leases and transaction op ids `keyspace` has inherited
+    /// through changes of the replication policy.
     ///
     /// This is the original keyspace, unless the name moved to a new keyspace during a rolling
     /// upgrade. The previous release cannot hand this state over, so the handover is disabled until
-    /// the feature level (cluster version) is raised.
+    /// the feature level is raised.
     pub fn handover_origin(&self, keyspace: KeyspaceId) -> KeyspaceId {
         self.serving_at_upgrade
             .map_or(keyspace, |first| first.min(keyspace))
     }
 
-    /// Returns the era of `keyspace`: the number of mirror promotions (failovers) up to and
-    /// including its creation.
+    /// Returns the era of `keyspace`: the number of mirror promotions up to and including its
+    /// creation.
     pub fn era(&self, keyspace: KeyspaceId) -> usize {
         let promotions = self.promotions();
         promotions
@@ -338,8 +336,8 @@ impl KeyspaceLineage {
             .count()
     }
 
-    /// Returns the first mirror promotion (failover) that happened after the keyspace `from` was
-    /// created, up to and including the creation of the later keyspace `to`.
+    /// Returns the first mirror promotion that happened after the keyspace `from` was created, up
+    /// to and including the creation of the later keyspace `to`.
     pub fn promotion_between(&self, from: KeyspaceId, to: KeyspaceId) -> Option<&PromotedKeyspace> {
         let mut promotions = self.promotions();
         promotions.find(|next| from < next.keyspace && next.keyspace <= to)

@@ -1,8 +1,8 @@
 //! Chooses the membership changes that the simulated operator requests: which nodes are added,
 //! drained, moved and removed.
 //!
-//! Each change is chosen based on the newest catalog (cluster metadata), so that most changes can
-//! succeed. The cluster determines whether they do.
+//! Each change is chosen based on the newest catalog, so that most changes can succeed. The cluster
+//! determines whether they do.
 
 use rand::rngs::SmallRng;
 

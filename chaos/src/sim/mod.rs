@@ -1,9 +1,9 @@
 //! A deterministic cluster simulator. One seed drives all nodes, disks, clocks and clients, the
-//! network and the nemesis (fault injector).
+//! network and the nemesis.
 //!
-//! The simulator runs the real core (the deterministic state machine inside each node) and does not
-//! reimplement any of its rules. A run uses no wall clock, thread or socket. The modules `checkers`
-//! and `serializability` check the responses that the clients received.
+//! The simulator runs the real core and does not reimplement any of its rules. A run uses no wall
+//! clock, thread or socket. The modules `checkers` and `serializability` check the responses that
+//! the clients received.
 //!
 //! Invariant: a run is a function of its [`RunOptions`](scenario::RunOptions). The determinism
 //! test, which runs the same seed twice, fails if this is violated.

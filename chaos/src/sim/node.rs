@@ -1,14 +1,14 @@
-//! A simulated node: an in-memory storage engine, clocks, and one or two cores (the deterministic
-//! state machines that run the node's replicas), driven by the event loop of `meridian_core`.
+//! A simulated node: an in-memory storage engine, clocks, and one or two cores, driven by the event
+//! loop of `meridian_core`.
 //!
 //! As in the real server, a core handles nothing while its synced write is in progress, and its
 //! inputs queue up. A crash may happen before or after the write, and may keep any part of the data
 //! written since the last sync. The engine survives a crash, but the cores do not.
 //!
-//! If a turn (one iteration of a core's event loop) needs a synced write, the checkers see the log
-//! entries that it applied only after that write. An entry that a crash undoes never happened, and
-//! its log index may be reused for another entry. An entry that survives the crash did happen,
-//! although the core never reported it (see `take_recovered`).
+//! If a turn needs a synced write, the checkers see the log entries that it applied only after that
+//! write. An entry that a crash undoes never happened, and its log index may be reused for another
+//! entry. An entry that survives the crash did happen, although the core never reported it (see
+//! `take_recovered`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -38,12 +38,10 @@ use crate::sim::hardware_clock::NodeClock;
 use crate::sim::rng::{RandomDraws, RngStreams};
 use crate::sim::scenario::{DiskProfile, Scenario, Topology};
 
-/// How long the cluster waits after its last node is upgraded before it raises the feature level
-/// (the cluster-wide version that enables new formats).
+/// How long the cluster waits after its last node is upgraded before it raises the feature level.
 const UPGRADE_WAIT_MS: u64 = 2_000;
 
-/// The next step that the simulator must take for a core (one of a node's state machines) after
-/// running it.
+/// The next step that the simulator must take for a core after running it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NextCoreStep {
     /// The core has no work until its next input.
@@ -57,8 +55,7 @@ pub enum NextCoreStep {
     Stop,
 }
 
-/// One of a node's cores (the state machines that run its replicas), with its queued inputs and its
-/// disk write in progress.
+/// One of a node's cores, with its queued inputs and its disk write in progress.
 struct RunningCore {
     core: Core,
     inbox: Vec<Input>,
@@ -284,9 +281,8 @@ impl SimNode {
 
     /// Replaces the disk of a node in an existing cluster with an empty one.
     ///
-    /// If the node's cluster file (its initial list of nodes) names no other remaining member, the
-    /// node is configured to join instead. With that file it would bootstrap a second cluster, or
-    /// wait forever.
+    /// If the node's cluster file names no other remaining member, the node is configured to join
+    /// instead. With that file it would bootstrap a second cluster, or wait forever.
     pub fn lose_disk(&mut self, catalog: &Catalog) {
         self.wipe();
         let is_other = |seed: &NodeSeed| seed.id != self.id && catalog.nodes.contains_key(&seed.id);
@@ -305,8 +301,7 @@ impl SimNode {
         !self.slots.is_empty()
     }
 
-    /// Returns the newest feature level (version of the stored formats and messages) that the
-    /// node's software release supports.
+    /// Returns the newest feature level that the node's software release supports.
     pub const fn feature_level(&self) -> FeatureLevel {
         self.config.announcement.level
     }
@@ -341,8 +336,7 @@ impl SimNode {
         cores.find_map(|slot| slot.core.shard_leader(keyspace, shard))
     }
 
-    /// Returns the node's catalog (its copy of the cluster metadata), or `None` while the node is
-    /// down.
+    /// Returns the node's catalog, or `None` while the node is down.
     pub fn catalog(&self) -> Option<Arc<Catalog>> {
         self.slots.first().map(|slot| slot.core.catalog())
     }

@@ -32,7 +32,7 @@ pub struct SwarmLimits {
     pub stop_on_failure: bool,
 }
 
-/// The combined results of a swarm (a batch of simulation runs with consecutive seeds).
+/// The combined results of a swarm.
 #[derive(Debug, Default)]
 pub struct SwarmTotals {
     /// The number of seeds run.

@@ -1,13 +1,12 @@
-//! Records when each effect (a committed write that is replicated to other zones) arrived in each
-//! zone, to compute the replication lag of a zone.
+//! Records when each effect arrived in each zone, to compute the replication lag of a zone.
 
 use std::collections::BTreeMap;
 
 use meridian_causal::Dot;
 use meridian_core::ids::{GroupId, ShardId};
 
-/// For each effect (replicated write), the zones that applied it and the time at which the first
-/// node of each zone did so.
+/// For each effect, the zones that applied it and the time at which the first node of each zone did
+/// so.
 #[derive(Clone, Debug, Default)]
 pub struct EffectArrivals {
     effects: BTreeMap<(ShardId, Dot), Vec<(usize, u64)>>,

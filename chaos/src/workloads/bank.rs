@@ -1,9 +1,9 @@
 //! The bank workload: transfers between accounts, and reads of all accounts. Each transfer also
 //! writes a receipt (a key that records the transfer) in the same transaction.
 //!
-//! Most reads use a view (a read-only snapshot), which blocks no other operation. Some reads are
-//! transactions that scan the accounts, and these conflict with concurrent transfers. At the end,
-//! all accounts and receipts are read from a single view.
+//! Most reads use a view, which blocks no other operation. Some reads are transactions that scan
+//! the accounts, and these conflict with concurrent transfers. At the end, all accounts and
+//! receipts are read from a single view.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -88,7 +88,7 @@ struct BankWorker {
 }
 
 /// Runs the bank workload: creates the accounts, runs transfers and reads until `session` is
-/// stopped, and finally reads all accounts and receipts (the keys that record each transfer).
+/// stopped, and finally reads all accounts and receipts.
 pub async fn drive(session: &WorkloadSession) -> Result<BankRun, String> {
     create_accounts(session).await?;
     let clients = session.settings.clients;
@@ -137,8 +137,8 @@ async fn create_account_batch(session: &WorkloadSession, accounts: &[u64]) -> Re
     txn.commit().await.map(drop)
 }
 
-/// Reads all accounts and all receipts (the keys that record each transfer) at one point in time.
-/// Returns one history entry for the accounts and one for the receipts.
+/// Reads all accounts and all receipts at one point in time. Returns one history entry for the
+/// accounts and one for the receipts.
 async fn audit(
     session: &WorkloadSession,
     process: JepsenProcess,

@@ -1,8 +1,8 @@
 //! The register workload: puts, gets, compare-and-sets and deletes on a few keys.
 //!
-//! The client library retries an operation with the same op id (idempotency key), so one history
-//! record covers all attempts. A compare-and-set expects the value that its client read last. Other
-//! clients may have replaced that value since, so some compare-and-sets succeed and some fail.
+//! The client library retries an operation with the same op id, so one history record covers all
+//! attempts. A compare-and-set expects the value that its client read last. Other clients may have
+//! replaced that value since, so some compare-and-sets succeed and some fail.
 
 use std::collections::BTreeMap;
 

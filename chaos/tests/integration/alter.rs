@@ -136,10 +136,9 @@ fn sync_failure_line(seed: u64, topology: Topology) -> Option<String> {
 
 /// Regression test for two seeds in which a zone loses its disks while a keyspace is being altered.
 /// * Seed 3667: a node lost its disk and, while catching up, received old cluster metadata that
-///   still listed its former disk. Its second core (worker thread) joined a Raft group under the id
-///   of the replica that had lost all its state.
-/// * Seed 297: the last write of a Raft group was kept for longer than the record of its op id
-///   (idempotency key).
+///   still listed its former disk. Its second core joined a Raft group under the id of the replica
+///   that had lost all its state.
+/// * Seed 297: the last write of a Raft group was kept for longer than the record of its op id.
 #[test]
 fn zone_that_loses_its_disks_during_an_alter_does_not_recreate_old_replicas() {
     assert_eq!(sync_failure_line(297, Topology::THREE_BY_THREE), None);
@@ -174,8 +173,8 @@ fn old_group_that_writes_after_its_final_report_is_detected() {
 }
 
 /// Returns the name of the first check that detects `bug`, an injected bug in how an alter passes
-/// leases and idempotency keys on to the new keyspace. The runs use a `snapshot` keyspace, because
-/// that mode is altered most often.
+/// leases and op ids on to the new keyspace. The runs use a `snapshot` keyspace, because that mode
+/// is altered most often.
 fn detecting_check(bug: InjectedBug) -> &'static str {
     let options = |seed| RunOptions {
         topology: Some(Topology::THREE_BY_ONE),

@@ -113,7 +113,7 @@ fn guarantees_hold_under_faults_in_a_single_zone() {
 
 /// Checks that the following is not reported as a violation. A tombstone is garbage-collected in
 /// all zones. The causal context of a later write then covers the versions that the delete had
-/// replaced, because their write ids (dots) are folded into its version vector.
+/// replaced, because their dots are folded into its version vector.
 #[test]
 fn context_that_covers_a_collected_tombstone_is_not_a_violation() {
     let report = run_seed(4832, 60, Topology::THREE_BY_THREE, InjectedBugs::default());

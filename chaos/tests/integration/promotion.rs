@@ -1,5 +1,4 @@
-//! Simulator tests for promoting a mirror (making it the home zone of its `snapshot` keyspace)
-//! while the old home zone is partitioned or still running.
+//! Simulator tests for promoting a mirror while the old home zone is partitioned or still running.
 //!
 //! They check that all guarantees hold, and that the checkers detect a promotion that does not fence
 //! the old (deposed) home zone.

@@ -1,7 +1,7 @@
 //! Simulator tests for `snapshot` keyspaces.
 //!
 //! They check that all guarantees hold, and that the checkers detect a mirror that switches to a
-//! new snapshot (generation) before all of its shards have arrived.
+//! new generation before all of its shards have arrived.
 //!
 //! Only a few seeds run here, because the test build is barely optimized.
 //! `kv-chaos swarm --mode snapshot` runs hundreds.
@@ -55,8 +55,8 @@ fn mirrors_in_three_node_zones_serve_complete_cuts_under_faults() {
 }
 
 /// Regression test: a shard of a mirror had received a snapshot without the knowledge of the zone's
-/// coordinator, which numbers the snapshots. The coordinator then assigned the same number
-/// (generation) to a different snapshot.
+/// coordinator, which numbers the snapshots. The coordinator then assigned the same generation
+/// number to a different snapshot.
 #[test]
 fn generation_number_that_a_shard_used_for_another_cut_does_not_stall_the_mirror() {
     let options = RunOptions {

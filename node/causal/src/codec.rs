@@ -1,9 +1,8 @@
 //! Primitives of the canonical encoding in which this crate's types are stored and sent.
 //!
-//! An integer is LEB128 in its shortest form. A writer id (incarnation) is a zone id followed by
-//! six bytes. Strings and values are length-prefixed. The reader rejects every other encoding, so
-//! that equal values have equal bytes, and it never allocates more than a constant multiple of the
-//! input size.
+//! An integer is LEB128 in its shortest form. An incarnation is a zone id followed by six bytes.
+//! Strings and values are length-prefixed. The reader rejects every other encoding, so that equal
+//! values have equal bytes, and it never allocates more than a constant multiple of the input size.
 
 use az::SaturatingAs;
 use bytes::Bytes;
@@ -49,8 +48,8 @@ pub(crate) fn put_len(out: &mut Vec<u8>, len: usize) {
     put_varint(out, len as u64);
 }
 
-/// Appends a writer id (incarnation): its zone id and six random bytes. It takes seven bytes if the
-/// zone id is below 128.
+/// Appends an incarnation: its zone id and six random bytes. It takes seven bytes if the zone id is
+/// below 128.
 pub(crate) fn put_incarnation(out: &mut Vec<u8>, incarnation: Incarnation) {
     put_varint(out, u64::from(incarnation.zone().0));
     let [_, _, nonce @ ..] = incarnation.nonce().to_be_bytes();

@@ -1,10 +1,9 @@
 //! Causal contexts: the writes of one key that a client or replica has seen.
 //!
-//! A context is a version vector plus the ids (dots) of single writes beyond it, and is bound to
-//! one key: an entry (J, n) covers the writes of writer J up to n *on that key*. A context may
-//! therefore be widened as long as it covers no additional write of the key
-//! ([`CausalContext::fold`]). It must not be used for another key, whose writes up to n may still
-//! be in flight.
+//! A context is a version vector plus the dots of single writes beyond it, and is bound to one key:
+//! an entry (J, n) covers the writes of writer J up to n *on that key*. A context may therefore be
+//! widened as long as it covers no additional write of the key ([`CausalContext::fold`]). It must
+//! not be used for another key, whose writes up to n may still be in flight.
 //!
 //! The single dots let a writer cover (A, 6) without covering (A, 5), which it has not read.
 
@@ -13,8 +12,8 @@ use crate::codec::{
 };
 use crate::{Dot, Incarnation, VersionVector};
 
-/// The writes of one key that a client or replica has seen, stored as a version vector plus the ids
-/// (dots) of single writes beyond it.
+/// The writes of one key that a client or replica has seen, stored as a version vector plus the
+/// dots of single writes beyond it.
 ///
 /// Invariants:
 /// * `dots` is sorted, and each dot is at least two beyond its entry in `vector` (an adjacent dot
@@ -52,7 +51,7 @@ impl CausalContext {
         &self.vector
     }
 
-    /// Returns the ids (dots) of the single writes that the context covers beyond
+    /// Returns the dots of the single writes that the context covers beyond
     /// [`CausalContext::vector`], sorted.
     pub fn dots(&self) -> &[Dot] {
         &self.dots
@@ -93,8 +92,8 @@ impl CausalContext {
         self.absorb(|_| false);
     }
 
-    /// Compacts the context by turning each single write id (dot) that `received` covers into a
-    /// version vector entry, which then also covers that writer's earlier writes.
+    /// Compacts the context by turning each single dot that `received` covers into a version vector
+    /// entry, which then also covers that writer's earlier writes.
     ///
     /// Use this only on the context stored with a key, at a replica that has received all of
     /// `received` and applied it to the key. The replica then knows each earlier write, either as a
@@ -116,8 +115,8 @@ impl CausalContext {
         vector.includes(&self.vector) && self.dots.iter().all(|dot| vector.covers(*dot))
     }
 
-    /// Moves each single write id (dot) into the version vector if the vector already covers it, if
-    /// it directly follows its writer's entry, or if `should_fold` returns `true` for it. One pass
+    /// Moves each single dot into the version vector if the vector already covers it, if it
+    /// directly follows its writer's entry, or if `should_fold` returns `true` for it. One pass
     /// suffices because the dots are sorted.
     fn absorb(&mut self, should_fold: impl Fn(Dot) -> bool) {
         let vector = &mut self.vector;
@@ -131,7 +130,7 @@ impl CausalContext {
         });
     }
 
-    /// Returns the distinct writer ids (incarnations) that occur in the context, sorted.
+    /// Returns the distinct incarnations that occur in the context, sorted.
     pub(crate) fn incarnations(&self) -> impl Iterator<Item = Incarnation> + '_ {
         let mut entries = self
             .vector
@@ -236,8 +235,7 @@ const ENTRY_BYTES_MIN: usize = 9;
 /// Minimum difference in sequence numbers between a writer's version vector entry and its first
 /// single dot. An adjacent dot would have extended the entry.
 const MIN_STEP_AFTER_ENTRY: u64 = 2;
-/// Minimum difference in sequence numbers between consecutive single dots (write ids) of one
-/// writer.
+/// Minimum difference in sequence numbers between consecutive single dots of one writer.
 const MIN_STEP_AFTER_DOT: u64 = 1;
 
 serde_by_bytes!(CausalContext);

@@ -1,5 +1,4 @@
-//! The identifiers used in causality tracking: zone ids, writer ids (incarnations) and write ids
-//! (dots).
+//! The identifiers used in causality tracking: zone ids, incarnations and dots.
 
 use std::fmt;
 
@@ -29,7 +28,7 @@ impl fmt::Display for ZoneId {
 }
 
 /// The writer (actor) id under which a shard's Raft group numbers its writes. A group that is
-/// wiped, restored or cloned gets a new incarnation, so that no write id (dot) is reused.
+/// wiped, restored or cloned gets a new incarnation, so that no dot is reused.
 ///
 /// The upper 16 bits are the zone and the lower 48 bits are random. A dot therefore identifies its
 /// zone, and dots sort by zone.
@@ -75,7 +74,7 @@ impl fmt::Display for Incarnation {
     }
 }
 
-/// The unique id of a write within its shard: the writer's id (incarnation) and a sequence number.
+/// The unique id of a write within its shard: an incarnation and a sequence number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Dot {
     /// The id of the writer that made and numbered the write.

@@ -1,8 +1,8 @@
 //! Per-key digests that two zones compare to check that they store the same data.
 //!
-//! A digest covers the key and the write ids (dots) and contents of its siblings. It excludes the
-//! causal context, because contexts differ between zones while replication is incomplete. A key
-//! without a live sibling has no digest, because zones drop its tombstones at different times.
+//! A digest covers the key and the dots and contents of its siblings. It excludes the causal
+//! context, because contexts differ between zones while replication is incomplete. A key without a
+//! live sibling has no digest, because zones drop its tombstones at different times.
 
 use crate::{Content, CounterState, SiblingSet};
 

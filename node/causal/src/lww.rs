@@ -77,15 +77,14 @@ impl SiblingSet {
         Cow::Owned(Self::from_valid_parts(view.context().clone(), siblings))
     }
 
-    /// Returns the write ids (dots) of the live siblings that last-writer-wins hides because
-    /// another version is newer, oldest first.
+    /// Returns the dots of the live siblings that last-writer-wins hides because another version is
+    /// newer, oldest first.
     pub fn lww_losers(&self, dedup: SiblingDedup) -> Vec<Dot> {
         self.losers_matching(dedup, Sibling::is_live)
     }
 
-    /// Returns the write ids (dots) of all siblings that lose under last-writer-wins. Unlike
-    /// `lww_losers`, it includes deleted and expired siblings. Returns no dots if the set has no
-    /// live sibling.
+    /// Returns the dots of all siblings that lose under last-writer-wins. Unlike `lww_losers`, it
+    /// includes deleted and expired siblings. Returns no dots if the set has no live sibling.
     pub fn all_lww_losers(&self, dedup: SiblingDedup) -> Vec<Dot> {
         self.losers_matching(dedup, |_| true)
     }

@@ -1,5 +1,5 @@
-//! Reassigns the later writes of one writer id (actor) to a new one: the write id (dot) (I, n) with
-//! n > above becomes (J, n − above), everywhere and atomically.
+//! Reassigns the later writes of one writer id (actor) to a new one: the dot (I, n) with n > above
+//! becomes (J, n − above), everywhere and atomically.
 //!
 //! A shard's Raft group needs this when it detects that it is running on an old copy of its store,
 //! because it has then reused dots that other zones associate with different writes. If the dots
@@ -13,8 +13,8 @@ use crate::{
     VersionVector,
 };
 
-/// A mapping that moves the later writes of one writer id (actor) to a new one, and renumbers them.
-/// It is injective as long as no other write uses `to`.
+/// A mapping that moves the later writes of one writer id to a new one, and renumbers them. It is
+/// injective as long as no other write uses `to`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ActorRenaming {
     /// The writer id whose writes are reassigned.

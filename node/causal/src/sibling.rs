@@ -205,8 +205,8 @@ impl Content {
         self.is_update() || matches!(self, Self::Value(_) | Self::Tombstone)
     }
 
-    /// Returns whether this content may appear in an effect (a committed write that is replicated
-    /// to other zones). Unresolved update requests and assembled maps may not.
+    /// Returns whether this content may appear in an effect. Unresolved update requests and
+    /// assembled maps may not.
     pub const fn is_allowed_in_effect(&self) -> bool {
         !self.is_update() && !matches!(self, Self::Map(_))
     }
@@ -330,9 +330,9 @@ pub struct TransactionTag {
 
 /// One write of a key that no later write has seen.
 ///
-/// The write's id (dot) determines all other fields, except that the [`Content`] changes to its
-/// expired form when an expiry is committed to the Raft log. Siblings are ordered by dot first.
-/// When two copies with the same dot are merged, the greater one is kept.
+/// The write's dot determines all other fields, except that the [`Content`] changes to its expired
+/// form when an expiry is committed to the Raft log. Siblings are ordered by dot first. When two
+/// copies with the same dot are merged, the greater one is kept.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Sibling {
     /// The write's unique id.
@@ -344,8 +344,8 @@ pub struct Sibling {
     /// The time at which the sibling is due to expire, in Unix milliseconds. It becomes a tombstone
     /// only when the expiry is committed to the Raft log.
     pub expires_at_ms: Option<u64>,
-    /// The idempotency key of the operation that made the write. Siblings from retries of the same
-    /// operation are read as one version.
+    /// The op id of the operation that made the write. Siblings from retries of the same operation
+    /// are read as one version.
     pub op_id: Option<OpId>,
     /// The transaction that made the write, if any.
     pub transaction: Option<TransactionTag>,

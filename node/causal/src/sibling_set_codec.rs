@@ -1,8 +1,8 @@
 //! The encoding of a sibling set: its causal context, followed by each sibling.
 //!
-//! The context covers every sibling, so a sibling's writer id (incarnation) is encoded as an index
-//! into the context's writer ids. A key with one writer therefore spends seven bytes on the writer
-//! id, regardless of the number of siblings.
+//! The context covers every sibling, so a sibling's incarnation is encoded as an index into the
+//! context's writer ids. A key with one writer therefore spends seven bytes on the writer id,
+//! regardless of the number of siblings.
 
 use az::SaturatingAs;
 use bytes::Bytes;

@@ -23,8 +23,7 @@ use bytes::Bytes;
 /// and expiry).
 pub const SUBKEY_PREFIX: &[u8] = b"\xff\xffmeridian/parts\xff";
 
-/// The exclusive upper bound of the names of all subkeys (the separate records that store a map's
-/// fields and expiry).
+/// The exclusive upper bound of the names of all subkeys.
 pub const SUBKEY_RANGE_END: &[u8] = b"\xff\xffmeridian/partt";
 
 const EXPIRY: u8 = 0;

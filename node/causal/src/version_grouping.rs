@@ -1,10 +1,9 @@
 //! Groups siblings into the versions that a reader sees.
 //!
-//! An unconditional write that was retried in a second zone has two write ids (dots) and one
-//! idempotency key (op id). The dots remain separate siblings in the stored state, but a read
-//! returns them as one version, and a context covers all of its dots. Writes with the same value
-//! and expiry time are grouped in the same way, for example when two zones have resolved a conflict
-//! identically.
+//! An unconditional write that was retried in a second zone has two dots and one op id. The dots
+//! remain separate siblings in the stored state, but a read returns them as one version, and a
+//! context covers all of its dots. Writes with the same value and expiry time are grouped in the
+//! same way, for example when two zones have resolved a conflict identically.
 //!
 //! Counter siblings form one version together with the key's integer values and tombstones, because
 //! they are summed ([`crate::CounterState`]).
@@ -53,7 +52,7 @@ impl<'a> GroupedVersion<'a> {
         &self.siblings
     }
 
-    /// Returns the write ids (dots) of the siblings that form this version, sorted.
+    /// Returns the dots of the siblings that form this version, sorted.
     pub fn dots(&self) -> impl Iterator<Item = Dot> + '_ {
         self.siblings.iter().map(|sibling| sibling.dot)
     }

@@ -1,4 +1,4 @@
-//! Version vectors, which cover a gapless prefix of the writes of each writer id (incarnation).
+//! Version vectors, which cover a gapless prefix of the writes of each incarnation.
 //!
 //! Every write of a key reads, copies and writes a vector, and a vector rarely has more entries
 //! than there are zones. It is therefore a contiguous sorted list rather than a tree.
@@ -12,7 +12,7 @@ use crate::codec::{
 };
 use crate::{Dot, Incarnation};
 
-/// A version vector. An entry (I, n) covers the writes 1 to n of the writer id (incarnation) I.
+/// A version vector. An entry (I, n) covers the writes 1 to n of incarnation I.
 ///
 /// Invariants: entries are sorted by incarnation, each incarnation occurs once, and no entry is
 /// zero. Vectors with equal coverage therefore have equal entries and equal bytes.
@@ -96,7 +96,7 @@ impl VersionVector {
         self.entries.is_empty()
     }
 
-    /// Returns the number of writer ids (incarnations) that have an entry.
+    /// Returns the number of incarnations that have an entry.
     pub fn len(&self) -> usize {
         self.entries.len()
     }

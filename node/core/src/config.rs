@@ -1,5 +1,4 @@
-//! The configuration of a core, the deterministic state machine that runs a share of a node's
-//! replicas.
+//! The configuration of a core.
 
 use meridian_causal::ZoneId;
 pub use meridian_storage::BugSwitch;
@@ -36,7 +35,7 @@ pub struct NodeSeed {
 }
 
 /// The zones and nodes in the cluster's configuration file, which are used for the first start.
-/// After that, the cluster's replicated metadata (the catalog) is authoritative.
+/// After that, the catalog is authoritative.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterSeed {
     /// The name of the cluster.
@@ -60,15 +59,14 @@ pub struct TimingConfig {
     /// Whether the election timeout stays as configured, instead of growing with the round trip between
     /// zones.
     pub is_election_fixed: bool,
-    /// The factor by which the timeouts of the control group (the Raft group that stores the
-    /// cluster's metadata) are longer than a shard's, because it spans zones.
+    /// The factor by which the timeouts of the control group are longer than a shard's, because it
+    /// spans zones.
     pub control_factor: usize,
     /// The interval at which a shard repeats its request for another zone's writes while none
     /// arrive.
     pub exchange_interval_ms: u64,
-    /// The delay between the upgrade of the last node and the automatic raise of the feature level
-    /// (the cluster-wide version that enables new formats). It gives the operator time to check the
-    /// new release and to roll back to the previous one.
+    /// The delay between the upgrade of the last node and the automatic raise of the feature level.
+    /// It gives the operator time to check the new release and to roll back to the previous one.
     pub upgrade_wait_ms: u64,
     /// The maximum time that a restarting node waits for other nodes to confirm that its data
     /// directory is the one that the cluster has registered for it, and not an outdated one. It
@@ -127,11 +125,9 @@ pub struct ConfigurableLimits {
     pub log_bytes_max: u64,
     /// The maximum number of Raft log entries that a group keeps in memory.
     pub log_entries_max: u64,
-    /// The maximum number of op ids (idempotency keys) that a shard retains to recognize retried
-    /// writes.
+    /// The maximum number of op ids that a shard retains to recognize retried writes.
     pub op_ids_max: u64,
-    /// How long a shard retains an op id (idempotency key) to recognize a retried write, in
-    /// milliseconds.
+    /// How long a shard retains an op id to recognize a retried write, in milliseconds.
     pub op_id_age_ms: u64,
     /// The size of each core's record cache, in bytes. The cache saves a disk lookup for keys that
     /// are written often.
@@ -180,8 +176,7 @@ pub struct InjectedBugs {
     pub lose_sibling_in_merge: BugSwitch,
     /// Responses are sent before the disk writes that they depend on are durable.
     pub reply_before_durable: BugSwitch,
-    /// A restart discards the op ids (idempotency keys) that shards keep to recognize retried
-    /// writes.
+    /// A restart discards the op ids that shards keep to recognize retried writes.
     pub forget_op_ids_at_restart: BugSwitch,
     /// A transaction commits without validating the key ranges that it read.
     pub skip_range_validation: BugSwitch,
@@ -199,8 +194,7 @@ pub struct InjectedBugs {
     pub staleness_ignores_a_zone: BugSwitch,
     /// The leader of a multi-zone group commits entries that are durable only in its own zone.
     pub commit_in_one_zone: BugSwitch,
-    /// A mirror (a zone's read-only copy of a `snapshot` keyspace) starts serving a new snapshot
-    /// before all of that snapshot's shards have arrived.
+    /// A mirror starts serving a new snapshot before all of that snapshot's shards have arrived.
     pub mirror_swap_early: BugSwitch,
     /// The former home zone of a `snapshot` keyspace, which was replaced while it was partitioned,
     /// continues to act as the home zone when it reconnects: its shards are not closed to writes,
@@ -214,22 +208,20 @@ pub struct InjectedBugs {
     /// groups is still in progress.
     pub unseal_in_round: BugSwitch,
     /// When a keyspace is altered and its data moves to new Raft groups, a new group reports
-    /// `Ready` without fetching the leases and the last op ids (idempotency keys) from the old
-    /// groups.
+    /// `Ready` without fetching the leases and the last op ids from the old groups.
     pub ready_before_handover: BugSwitch,
     /// When a keyspace is altered and its data moves to new Raft groups, a new group keeps the
     /// leases that it copied during an abandoned attempt to switch over, instead of only those of
     /// the current attempt.
     pub adopt_stale_round: BugSwitch,
-    /// The cluster raises its feature level (the cluster-wide version that enables new formats)
-    /// although a node is unreachable or runs an older release.
+    /// The cluster raises its feature level although a node is unreachable or runs an older
+    /// release.
     pub raise_level_early: BugSwitch,
     /// A write without a causal context treats siblings of equal length as having equal content,
     /// and therefore replaces them together.
     pub dedup_by_length: BugSwitch,
-    /// New op ids (idempotency keys) get their timestamp from the wall clock of the node that the
-    /// client contacts. The simulator's nodes implement this bug, because a core does not issue
-    /// these timestamps.
+    /// New op ids get their timestamp from the wall clock of the node that the client contacts. The
+    /// simulator's nodes implement this bug, because a core does not issue these timestamps.
     pub stamps_by_wall_clock: BugSwitch,
     /// After a node's wall clock is adjusted, other nodes keep using its earlier readings to agree
     /// on the time. The simulator's nodes implement this bug.
@@ -242,8 +234,7 @@ pub struct InjectedBugs {
     pub reuse_replica_ids: BugSwitch,
     /// Leaders count learners toward the quorum.
     pub count_learners: BugSwitch,
-    /// A mirror (a zone's read-only copy of a `snapshot` keyspace) moves to other nodes before they
-    /// have the snapshot that it currently serves.
+    /// A mirror moves to other nodes before they have the snapshot that it currently serves.
     pub mirror_moves_empty: BugSwitch,
     /// A replica of a mirrored shard that has missed several snapshots is sent only the changes of
     /// the last one.
@@ -251,11 +242,9 @@ pub struct InjectedBugs {
     /// A Raft group is considered lost, and is recreated, as soon as one of its replicas is empty,
     /// even if others still have the data.
     pub recreate_group_early: BugSwitch,
-    /// Messages from a retired (permanently removed) zone are still processed, and its writes are
-    /// accepted.
+    /// Messages from a retired zone are still processed, and its writes are accepted.
     pub accept_retired_zone: BugSwitch,
-    /// The remaining zones do not run anti-entropy with each other when a zone is retired
-    /// (permanently removed).
+    /// The remaining zones do not run anti-entropy with each other when a zone is retired.
     pub retire_skips_anti_entropy: BugSwitch,
     /// Anti-entropy does not copy the separately stored components of keys (subkeys), such as the
     /// fields of maps.
@@ -436,8 +425,7 @@ pub struct FastPathBugs {
     pub follower_judges_expiry: BugSwitch,
 }
 
-/// The configuration of one core, the deterministic state machine that runs a share of a node's
-/// replicas.
+/// The configuration of one core.
 #[derive(Clone, Debug)]
 pub struct CoreConfig {
     /// The node this core belongs to.
@@ -447,14 +435,13 @@ pub struct CoreConfig {
     /// Whether the node joins an existing cluster. Such a node never bootstraps a cluster, whatever
     /// its configuration file lists.
     pub is_joining: bool,
-    /// The index of this core (state machine thread) on its node. Core 0 also runs the Raft group
-    /// for the cluster's metadata, and the bootstrap.
+    /// The index of this core on its node. Core 0 also runs the Raft group for the cluster's
+    /// metadata, and the bootstrap.
     pub core_index: u32,
-    /// The number of cores (state machine threads) on the node. A shard is assigned to core
-    /// `shard % core_count`.
+    /// The number of cores on the node. A shard is assigned to core `shard % core_count`.
     pub core_count: u32,
     /// An unpredictable seed. It is the core's only source of randomness, and is used for the
-    /// secrets that authenticate tokens, for writer ids (incarnations) and for timeouts.
+    /// secrets that authenticate tokens, for incarnations and for timeouts.
     pub entropy: [u8; 32],
     /// The number of shards of a keyspace that is created without specifying one.
     pub default_shards: u16,

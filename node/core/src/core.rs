@@ -53,11 +53,10 @@ pub struct Core {
     pub(crate) node: NodeContext,
     pub(crate) tracker: RequestTracker,
     pub(crate) groups: Groups,
-    /// The read-only keyspace snapshots (views) that this core is opening, or for which it holds a
-    /// snapshot of one of its shards.
+    /// The views that this core is opening, or for which it holds a snapshot of one of its shards.
     pub(crate) views: ViewTable,
-    /// The replication state of `snapshot` keyspaces: the snapshots (cuts) taken in the home zone,
-    /// and the copies of them that this core keeps in other zones.
+    /// The replication state of `snapshot` keyspaces: the cuts taken in the home zone, and the
+    /// copies of them that this core keeps in other zones.
     pub(crate) mirrors: Mirrors,
     pub(crate) members: Membership,
     pub(crate) recovery: RecoveryParticipant,
@@ -160,8 +159,8 @@ impl Core {
         Ok(core)
     }
 
-    /// Returns this core's copy of the catalog (the cluster's metadata). Its revision is 0 until
-    /// the core has learned a catalog.
+    /// Returns this core's copy of the catalog. Its revision is 0 until the core has learned a
+    /// catalog.
     pub fn catalog(&self) -> Arc<Catalog> {
         Arc::clone(&self.node.catalog)
     }
@@ -172,8 +171,8 @@ impl Core {
         Arc::clone(&self.node.users)
     }
 
-    /// Returns the largest op id (idempotency key) timestamp that this core's shards have applied,
-    /// or below which they reject op ids as too old. New op ids must get a later timestamp; see
+    /// Returns the largest op id timestamp that this core's shards have applied, or below which
+    /// they reject op ids as too old. New op ids must get a later timestamp; see
     /// `time::op_id_clock`.
     pub fn max_op_id_stamp_ms(&self) -> u64 {
         self.node.max_op_id_stamp_ms()
@@ -432,9 +431,8 @@ impl Core {
         self.with_group(id, Replica::respond_to_zone_waiters);
     }
 
-    /// Returns how many more storage snapshots (views) this core may open for anti-entropy.
-    /// Counting the open ones visits all groups, so the result is 0 unless `message` asks to open
-    /// one.
+    /// Returns how many more storage views this core may open for anti-entropy. Counting the open
+    /// ones visits all groups, so the result is 0 unless `message` asks to open one.
     fn view_budget_for(&self, message: &ReplicationMessage) -> usize {
         if !matches!(message, ReplicationMessage::AntiEntropyOpen { .. }) {
             return 0;
@@ -524,8 +522,8 @@ impl Core {
         self.node.link_delays = delays;
     }
 
-    /// Sets the timestamp that the node currently issues for new op ids (idempotency keys). The
-    /// server or simulator calls this before each tick. If it does not, the wall clock is used.
+    /// Sets the timestamp that the node currently issues for new op ids. The server or simulator
+    /// calls this before each tick. If it does not, the wall clock is used.
     pub const fn set_op_id_stamp(&mut self, stamp_ms: u64) {
         self.node.clock_state.issued_ms = stamp_ms;
     }

@@ -33,11 +33,11 @@ pub enum Error {
     /// A quorum of the group's replicas is unreachable. Returned only if nothing was proposed.
     #[error("no quorum: a majority of the shard's replicas is unreachable")]
     NoQuorum,
-    /// The write was proposed to Raft but its commit was not observed in time, or its op id
-    /// (idempotency key) is so old that the shard no longer remembers whether it was applied.
+    /// The write was proposed to Raft but its commit was not observed in time, or its op id is so
+    /// old that the shard no longer remembers whether it was applied.
     #[error("the outcome of operation {op_id} is unknown: it may or may not have been applied")]
     OutcomeUnknown {
-        /// The op id (idempotency key) with which the write can be retried.
+        /// The op id with which the write can be retried.
         op_id: OpId,
     },
     /// A read, or a change to the cluster's metadata, did not finish in time.
@@ -89,7 +89,7 @@ pub enum Error {
         /// Names the argument and the problem.
         message: String,
     },
-    /// The op id (idempotency key) was already used for another key.
+    /// The op id was already used for another key.
     #[error(
         "op id (idempotency key) {op_id} was already used for another key; use a new op id for each operation"
     )]
@@ -143,8 +143,8 @@ pub enum Error {
         /// A description of the conflict.
         what: String,
     },
-    /// The read-only snapshot (view) that the request reads from is no longer open on this node, or
-    /// could not be opened. Earlier reads from it remain valid.
+    /// The view that the request reads from is no longer open on this node, or could not be opened.
+    /// Earlier reads from it remain valid.
     #[error(
         "the snapshot for this read-only transaction (read view) is not available: it expired, was closed or could not be opened; \
          start a new transaction"
@@ -194,7 +194,7 @@ pub enum Error {
         zones: Vec<ZoneId>,
         /// The number of zones requested.
         need: u16,
-        /// The write's op id (idempotency key). A retry with this op id waits for the same write.
+        /// The write's op id. A retry with this op id waits for the same write.
         op_id: OpId,
     },
     /// The keyspace's mode or the type of request does not support the requested consistency level.
@@ -383,8 +383,7 @@ impl Error {
         }
     }
 
-    /// Returns whether the same request may succeed if it is sent again with the same op id
-    /// (idempotency key).
+    /// Returns whether the same request may succeed if it is sent again with the same op id.
     pub const fn is_retryable(&self) -> bool {
         match self {
             Self::NotLeader { .. }
@@ -467,7 +466,7 @@ impl From<StorageError> for Error {
     }
 }
 
-/// The reason why a node's state machine (core) could not be opened on its store.
+/// The reason why a core could not be opened on its store.
 #[derive(Clone, Debug, PartialEq, Error)]
 pub enum OpenError {
     /// The store belongs to another node or cluster.

@@ -83,7 +83,7 @@ pub struct GroupId {
 }
 
 impl GroupId {
-    /// The id of the control group: the Raft group that stores the cluster's metadata.
+    /// The id of the control group.
     pub const CONTROL: Self = Self {
         keyspace: KeyspaceId::CONTROL,
         shard: ShardId(0),

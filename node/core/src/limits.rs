@@ -90,8 +90,8 @@ pub const FIELD_SIZE_BYTES_MAX: usize = 4096;
 pub const SUBKEY_SIZE_BYTES_MAX: usize =
     KEY_SIZE_BYTES_MAX + FIELD_SIZE_BYTES_MAX + meridian_causal::SUBKEY_OVERHEAD_BYTES;
 
-/// Approximate maximum number of subkeys (stored fields) of expired or deleted maps that one log
-/// entry deletes or counts. This takes some tens of milliseconds.
+/// Approximate maximum number of subkeys of expired or deleted maps that one log entry deletes or
+/// counts. This takes some tens of milliseconds.
 pub const SUBKEYS_SWEPT_MAX: usize = 2048;
 
 /// Approximate maximum size of those subkeys, whose values the log entry must read.
@@ -145,9 +145,9 @@ pub const INLINE_COMPARISONS_MAX: usize = 64;
 /// milliseconds, and a core may have to do it between two iterations of its event loop.
 pub const KEY_COUNT_ENTRIES_MAX: usize = 4096;
 
-/// Bytes of writes replicated from other zones that a core proposes to Raft in one turn (event loop
-/// iteration), unless a higher client write load allows more. This is a few hundred small writes,
-/// and delays concurrent requests by a few milliseconds.
+/// Bytes of writes replicated from other zones that a core proposes to Raft in one turn, unless a
+/// higher client write load allows more. This is a few hundred small writes, and delays concurrent
+/// requests by a few milliseconds.
 pub const MERGE_TURN_BYTES: usize = 64 << 10;
 
 /// Maximum bytes of entries per group whose commands the leader caches until it applies them.
@@ -293,9 +293,9 @@ pub const ANTI_ENTROPY_RANGES_MAX: usize = 64;
 /// Maximum bytes of key states in one anti-entropy message. A single key always fits.
 pub const ANTI_ENTROPY_STATES_BYTES_MAX: usize = 2 << 20;
 
-/// Maximum number of op ids (idempotency keys) that are scanned for one anti-entropy message. A
-/// zone that was only briefly unreachable already has the writes of most of them, and the scan must
-/// not keep the core busy.
+/// Maximum number of op ids that are scanned for one anti-entropy message. A zone that was only
+/// briefly unreachable already has the writes of most of them, and the scan must not keep the core
+/// busy.
 pub const ANTI_ENTROPY_OP_IDS_MAX: usize = 32_768;
 
 /// Maximum bytes of records in one page of a Raft snapshot.
@@ -315,18 +315,18 @@ pub const SNAPSHOT_PAGES_IN_FLIGHT_MAX: usize = 16;
 pub const SNAPSHOT_PAUSE_MS: u64 = 3_000;
 const _: () = assert!(SNAPSHOT_PAUSE_MS < VIEW_LINGER_MS_MAX);
 
-/// Maximum number of views (read-only storage snapshots) that a core keeps open for Raft snapshots
-/// and anti-entropy combined. An open view keeps old files on disk.
+/// Maximum number of views that a core keeps open for Raft snapshots and anti-entropy combined. An
+/// open view keeps old files on disk.
 pub const VIEWS_MAX: usize = 32;
 
 /// Time without requests after which a storage snapshot that is read page by page, such as for a
 /// Raft snapshot or anti-entropy, is closed.
 pub const VIEW_IDLE_MS_MAX: u64 = 30_000;
 
-/// Time without requests after which the view (storage snapshot) of a paged transfer is closed once
-/// its last page has been sent. It is long enough to resend that page and for the receiver to
-/// finish. With the normal idle timeout, a node that needs many views in sequence, such as after a
-/// disk loss, would wait for free slots.
+/// Time without requests after which the view of a paged transfer is closed once its last page has
+/// been sent. It is long enough to resend that page and for the receiver to finish. With the normal
+/// idle timeout, a node that needs many views in sequence, such as after a disk loss, would wait
+/// for free slots.
 pub const VIEW_LINGER_MS_MAX: u64 = 5_000;
 
 /// Maximum time that a remote hybrid clock may be ahead. The local clock does not follow one that
@@ -352,8 +352,8 @@ pub const OP_ID_BYTES_MAX: usize = 256 << 20;
 /// the anchor shard writes them. It fits a few thousand counters.
 pub const TRANSACTION_STORED_READS_BYTES_MAX: usize = 256 << 10;
 
-/// Maximum number of log indexes whose op ids (idempotency keys of past writes) one
-/// operation evicts. It is applied as well as proposed, so it must be equal in all releases.
+/// Maximum number of log indexes whose op ids one operation evicts. It is applied as well as
+/// proposed, so it must be equal in all releases.
 pub const OP_ID_EVICTIONS_MAX: usize = 512;
 
 /// Maximum number of shards in a keyspace. Each shard is one Raft group per zone.
@@ -429,16 +429,15 @@ pub const COORDINATIONS_MAX: usize = 16_384;
 /// Maximum number of prepared transactions per shard. Each is kept in memory with its locks.
 pub const PREPARED_TRANSACTIONS_MAX: usize = 4096;
 
-/// Maximum number of views (point-in-time snapshots of a keyspace) that one core keeps open for
-/// read-only transactions.
+/// Maximum number of views that one core keeps open for read-only transactions.
 pub const READ_VIEWS_MAX: usize = 1024;
 
-/// Lifetime of a view (a point-in-time snapshot of a keyspace), unless a mirror or a backup that
-/// reads it extends it. An open view keeps old versions on disk.
+/// Lifetime of a view, unless a mirror or a backup that reads it extends it. An open view keeps old
+/// versions on disk.
 pub const VIEW_MS_MAX: u64 = 30_000;
 
-/// Maximum time that write acknowledgments are delayed while a view (a consistent snapshot of all
-/// shards) opens. After that, the view is abandoned.
+/// Maximum time that write acknowledgments are delayed while a view opens. After that, the view is
+/// abandoned.
 pub const VIEW_BARRIER_MS_MAX: u64 = 50;
 
 /// Time for which a core allows views [`MULTI_ZONE_BARRIER_MS_MAX`] after a confirmation has arrived too late.
@@ -540,12 +539,11 @@ const _: () = assert!(REPLICATION_BATCH_BYTES_MAX <= ENTRY_BYTES_MAX);
 const _: () = assert!(REPLICATION_CHUNK_BYTES <= REPLICATION_BATCH_BYTES_MAX);
 const _: () = assert!(TRANSACTION_BYTES_MAX + REPLICATION_BATCH_BYTES_MAX <= ENTRY_BYTES_MAX);
 
-/// Minimum interval between two cuts (the consistent snapshots that mirrors copy). Each cut is a
-/// round of coordination across all shards.
+/// Minimum interval between two cuts. Each cut is a round of coordination across all shards.
 pub const MIRROR_INTERVAL_MS_MIN: u64 = 100;
 
-/// Maximum interval between two cuts (the consistent snapshots that mirrors copy). A mirror that is
-/// more than a day old is only a backup, and it delays the garbage collection of tombstones.
+/// Maximum interval between two cuts. A mirror that is more than a day old is only a backup, and it
+/// delays the garbage collection of tombstones.
 pub const MIRROR_INTERVAL_MS_MAX: u64 = 24 * 60 * 60 * 1000;
 
 /// Minimum value of a keyspace's replication lag limit. A single round trip across a continent
@@ -569,13 +567,12 @@ pub const ZONE_READS_MAX: usize = 4096;
 /// Maximum number of writes per shard that are throttled because another zone lags too far behind.
 /// Enough for half a second of a shard's load.
 pub const THROTTLED_WRITES_MAX: usize = 4096;
-/// Maximum number of open cuts (consistent snapshots for mirrors) per keyspace: one that slow zones
-/// are still receiving, and a newer one for the other zones. A cut that is kept for a zone that has
-/// lost contact does not count.
+/// Maximum number of open cuts per keyspace: one that slow zones are still receiving, and a newer
+/// one for the other zones. A cut that is kept for a zone that has lost contact does not count.
 pub const CUTS_OPEN_MAX: usize = 2;
 
-/// Time after which a cut (a consistent snapshot for mirrors) that no zone is receiving is closed.
-/// An open cut keeps old versions on disk.
+/// Time after which a cut that no zone is receiving is closed. An open cut keeps old versions on
+/// disk.
 pub const CUT_IDLE_MS: u64 = 4_000;
 
 /// Time for which a partly received cut stays open for a zone that has lost contact, unless disk space

@@ -53,8 +53,8 @@ pub(crate) struct NodeContext {
 }
 
 impl NodeContext {
-    /// Replaces this core's copy of the catalog (the cluster's metadata), and enables the storage
-    /// formats that the cluster's feature level allows.
+    /// Replaces this core's copy of the catalog, and enables the storage formats that the cluster's
+    /// feature level allows.
     pub(crate) fn set_catalog(&mut self, catalog: Arc<Catalog>) {
         if catalog.level >= FeatureLevel::VALUE_LOG {
             self.engine.enable_value_log();
@@ -317,14 +317,13 @@ impl NodeContext {
     }
 
     /// Returns the largest op id timestamp that this core's shards have applied, or below which
-    /// they no longer remember op ids (idempotency keys). The driver must read it after startup and
-    /// after each turn.
+    /// they no longer remember op ids. The driver must read it after startup and after each turn.
     pub(crate) const fn max_op_id_stamp_ms(&self) -> u64 {
         self.clock_state.stamp_ms
     }
 
     /// Returns the current time, together with this core's best estimate of the timestamp that new
-    /// op ids (idempotency keys) get.
+    /// op ids get.
     pub(crate) fn op_id_time(&self) -> OpIdClockReading {
         let latest_ms = self.clock_state.issued_ms.max(self.clock_state.stamp_ms);
         OpIdClockReading {

@@ -22,9 +22,8 @@ use crate::store::write_workspace::WriteWorkspace;
 use crate::time::Now;
 
 impl Core {
-    /// Starts a turn (one iteration of the core's event loop) and returns the batch to write to
-    /// storage, or `None` if there is no work. After a batch is returned,
-    /// [`Core::on_batch_written`] must follow before any other call.
+    /// Starts a turn and returns the batch to write to storage, or `None` if there is no work.
+    /// After a batch is returned, [`Core::on_batch_written`] must follow before any other call.
     pub fn turn(&mut self, now: Now, out: &mut Outputs) -> Option<TurnBatch> {
         self.with_outputs(now, out, Self::begin_turn)
     }

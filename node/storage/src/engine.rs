@@ -17,7 +17,7 @@ pub type ScanCallback<'a> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'a;
 /// true if the record contains placeholder bytes in place of a value.
 pub type PartialScanCallback<'a> = dyn FnMut(&[u8], &[u8], bool) -> ControlFlow<()> + 'a;
 
-/// Read access to an engine (its latest state) or to a view (a fixed state).
+/// Read access to an engine (its latest state) or to a view.
 pub trait Read {
     /// Returns the value of `key`, or `None` if the key does not exist.
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StorageError>;

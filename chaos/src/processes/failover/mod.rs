@@ -45,8 +45,7 @@ use minority::MinoritySide;
 use report::{FailoverReport, PartitionResult};
 
 pub(super) const KEYSPACE: &str = "sync";
-/// The index of the keyspace's home zone, which is the preferred zone for its leaders. The
-/// experiment partitions this zone.
+/// The index of the keyspace's home zone. The experiment partitions this zone.
 pub(super) const HOME: usize = 0;
 /// The default election timeout of a node: ten ticks of 50 ms.
 const ELECTION_TIMEOUT: Duration = Duration::from_millis(500);
@@ -74,7 +73,7 @@ pub struct FailoverArgs {
     /// Number of shards in the keyspace. Each shard has its own leader.
     #[arg(long, default_value_t = 8)]
     pub shards: u32,
-    /// Number of core threads (the threads that run Raft groups) per node.
+    /// Number of core threads per node.
     #[arg(long, default_value_t = 1)]
     pub core_threads: u32,
     /// Random seed for the timing of the partitions.

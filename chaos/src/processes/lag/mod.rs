@@ -78,7 +78,7 @@ pub struct LagArgs {
     /// Number of keys.
     #[arg(long, default_value_t = 100_000)]
     pub keys: u64,
-    /// Number of core threads (the threads that run Raft groups) per node.
+    /// Number of core threads per node.
     #[arg(long, default_value_t = 1)]
     pub core_threads: u32,
     /// Random seed for the choice of keys.

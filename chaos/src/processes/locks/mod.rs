@@ -56,7 +56,7 @@ pub struct LocksArgs {
     /// Cluster size as ZONESxNODES, for example 1x3.
     #[arg(long, default_value = "1x3")]
     pub cluster: ClusterShape,
-    /// Number of core threads (the threads that run Raft groups) per node.
+    /// Number of core threads per node.
     #[arg(long, default_value_t = 1)]
     pub core_threads: u32,
     /// Path of the `kv-node` binary. Default: `$KV_NODE_BIN`, or `kv-node` in this program's directory.

@@ -1,5 +1,5 @@
-//! `kv-chaos mirrors`: repeatedly kills a mirror (a zone's read-only copy of a `snapshot` keyspace)
-//! while it receives a new snapshot, and checks that it never returns a mixture of two snapshots.
+//! `kv-chaos mirrors`: repeatedly kills a mirror while it receives a new snapshot, and checks that
+//! it never returns a mixture of two snapshots.
 //!
 //! The cluster has three zones of one node each, with network delays. The keyspace has its home in
 //! zone 1, and its snapshot interval is so short that a transfer is almost always in progress. The
@@ -12,9 +12,8 @@
 //!   continues with the next number.
 //! * A *batch* writer runs transactions that write the same number to one key in every shard.
 //!
-//! It is also a violation if a mirror returns different contents for the same generation (the
-//! version number of its snapshot), returns an older generation than before, or does not eventually
-//! return the final data of the home zone.
+//! It is also a violation if a mirror returns different contents for the same generation, returns
+//! an older generation than before, or does not eventually return the final data of the home zone.
 //!
 //! `writers` and `readers` generate the load, and `consistency` defines which contents are valid at
 //! a single point in time.
@@ -89,7 +88,7 @@ pub struct MirrorsArgs {
     /// Size of each value, in bytes.
     #[arg(long, default_value_t = 60_000)]
     pub value_bytes: usize,
-    /// Number of core threads (the threads that run Raft groups) per node.
+    /// Number of core threads per node.
     #[arg(long, default_value_t = 2)]
     pub core_threads: u32,
     /// Print the results as one JSON object.

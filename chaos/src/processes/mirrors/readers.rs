@@ -176,8 +176,8 @@ enum ScanError {
     InvalidResponse(String),
 }
 
-/// Scans a mirror completely, and returns its generation (the version number of its snapshot) and
-/// contents. Returns `None` if the mirror is empty.
+/// Scans a mirror completely, and returns its generation and contents. Returns `None` if the mirror
+/// is empty.
 async fn scan_mirror(client: &Client) -> Result<Option<(u64, KeyspaceContents)>, ScanError> {
     let mut scan = client.scan(ScanQuery {
         page_size: PAGE_SIZE,

@@ -58,7 +58,7 @@ pub struct WatchArgs {
     /// Number of writers, each with one write in flight.
     #[arg(long, default_value_t = 128)]
     writers: u32,
-    /// Number of core threads (the threads that run Raft groups) per node.
+    /// Number of core threads per node.
     #[arg(long, default_value_t = 1)]
     core_threads: u32,
     /// Path of the `kv-node` binary. Default: `$KV_NODE_BIN`, or `kv-node` in this program's directory.

@@ -9,9 +9,8 @@
 //! each shard   BackupRequest: complete     the shard discards the earlier deletion records
 //! ```
 //!
-//! If the view (the snapshot being read) is lost, the shards that were read completely from it
-//! become the base for incremental reads from the next view. They are never part of the resulting
-//! backup themselves.
+//! If the view is lost, the shards that were read completely from it become the base for
+//! incremental reads from the next view. They are never part of the resulting backup themselves.
 //!
 //! This module does no I/O and has no clock; `world::backups` sends its requests.
 
@@ -38,8 +37,7 @@ use crate::sim::rng::{MS, RandomDraws, SEC};
 /// Maximum number of attempts for one request.
 const ATTEMPTS_MAX: u32 = 6;
 
-/// Maximum number of views (point-in-time snapshots) that one backup opens and loses before it is
-/// abandoned.
+/// Maximum number of views that one backup opens and loses before it is abandoned.
 const VIEWS_MAX: u32 = 4;
 
 /// Fraction of backups that read so slowly that they must send keep-alive requests to keep their
@@ -84,15 +82,14 @@ pub struct BackupClient {
     steps: VecDeque<BackupStep>,
     /// Number of failed attempts of the first request in `steps`.
     failures: u32,
-    /// Number of views (point-in-time snapshots) that became unreadable during the current backup.
+    /// Number of views that became unreadable during the current backup.
     views_lost: u32,
     view: Option<ViewHandle>,
     opened_ns: (u64, u64),
     /// The most recently read contents of each shard, from this or an earlier snapshot. Incremental
     /// reads start from these.
     base_shards: BTreeMap<ShardId, Arc<ShardBackup>>,
-    /// The shards that have been read completely from the current view (the snapshot that is being
-    /// backed up).
+    /// The shards that have been read completely from the current view.
     view_shards: BTreeMap<ShardId, Arc<ShardBackup>>,
     /// The changes received so far for the shard that is being read.
     changes: Vec<ChangedKey>,

@@ -4,8 +4,7 @@
 //! `client` chooses the requests that make a backup, `restore` chooses those that restore it, and
 //! `checkers::backups` checks the results.
 //!
-//! Invariant: all shards of a completed backup were read from the same view (point-in-time snapshot
-//! of the keyspace).
+//! Invariant: all shards of a completed backup were read from the same view.
 
 pub mod client;
 pub mod restore;
@@ -34,7 +33,7 @@ pub struct ShardBackup {
 pub struct CompletedBackup {
     /// The keyspace that was backed up.
     pub keyspace: KeyspaceId,
-    /// The id of the view (point-in-time snapshot of the keyspace) that the backup was read from.
+    /// The id of the view that the backup was read from.
     pub view: u64,
     /// The zero-based index of the zone that served the backup.
     pub zone: usize,
@@ -54,8 +53,7 @@ pub struct BackupCounts {
     pub full_reads: u64,
     /// Number of times that only the changes of a shard were read.
     pub incremental_reads: u64,
-    /// Number of views (point-in-time snapshots) that became unreadable while a backup was reading
-    /// them.
+    /// Number of views that became unreadable while a backup was reading them.
     pub views_lost: u64,
     /// Number of backups that were restored.
     pub restored: u64,

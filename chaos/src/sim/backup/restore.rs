@@ -141,7 +141,7 @@ fn versions_to_restore(key: &Bytes, set: &SiblingSet) -> Vec<(Bytes, VisibleVers
 
 /// Groups the versions of a backup into one stream per shard and originating zone. Each version
 /// becomes a replicated write that replaces nothing. A stream numbers its writes under an
-/// incarnation (writer id) derived from its zone and `nonce`.
+/// incarnation derived from its zone and `nonce`.
 fn split_into_streams(backup: &CompletedBackup, nonce: u64) -> Vec<RestoreStream> {
     let mut streams: BTreeMap<(ShardId, ZoneId), Vec<Effect>> = BTreeMap::new();
     for (shard, contents) in &backup.shards {
@@ -173,8 +173,7 @@ impl RestoreClient {
     /// Creates a client that restores `backup` into a keyspace with the given replication and
     /// conflict policies.
     ///
-    /// The new keyspace has no record of op ids (idempotency keys) with a timestamp before
-    /// `op_floor_ms`.
+    /// The new keyspace has no record of op ids with a timestamp before `op_floor_ms`.
     pub fn new(
         backup: &CompletedBackup,
         policy: Policy,

@@ -13,8 +13,7 @@ pub enum FaultKind {
     PartitionZonesOneWay,
     /// Blocks all links between one zone and the other zones.
     IsolateZone,
-    /// Isolates a zone for so long that the outboxes (the writes that are queued for other zones)
-    /// exceed their size limit.
+    /// Isolates a zone for so long that the outboxes exceed their size limit.
     LongIsolation,
     /// Blocks all links of one node.
     IsolateNode,

@@ -1,5 +1,4 @@
-//! The nemesis (fault injector), which chooses the faults to inject, their times and their
-//! durations.
+//! The nemesis, which chooses the faults to inject, their times and their durations.
 //!
 //! The nemesis only chooses the faults, and `world` applies them. Each fault is drawn from its own
 //! random stream, so that the fault schedule of a seed stays the same when the workload changes.

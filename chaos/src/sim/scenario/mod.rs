@@ -92,7 +92,7 @@ pub struct Scenario {
     pub topology: Topology,
     /// The index of the zone that is a witness, if there is one. It is the last zone.
     pub witness_zone: Option<usize>,
-    /// The number of cores (state machines that each run a share of the replicas) per node.
+    /// The number of cores per node.
     pub cores: u32,
     /// The number of shards of the default keyspace.
     pub shards: u16,
@@ -133,8 +133,7 @@ pub struct Scenario {
     /// If set, the only node of a zone loses its disk. The values are the index of the node and the
     /// time.
     pub sole_disk_loss: Option<(usize, u64)>,
-    /// If set, a zone is permanently lost, and an operator then retires it (removes it from the
-    /// cluster).
+    /// If set, a zone is permanently lost, and an operator then retires it.
     pub retirement: Option<ZoneRetirement>,
     /// If set, nodes stay down for so long that the cluster replaces them.
     pub deaths: Option<NodeDeaths>,
@@ -146,8 +145,7 @@ pub struct Scenario {
     /// Whether each zone has clients, one per shard, that cache their reads until they receive an
     /// invalidation.
     pub has_caches: bool,
-    /// Whether bytes in value log files (which store large values) are flipped, on one node at a
-    /// time.
+    /// Whether bytes in value log files are flipped, on one node at a time.
     pub has_corruption: bool,
     /// Whether the faults and setting changes of `world::wan_faults` occur.
     pub has_wan_faults: bool,

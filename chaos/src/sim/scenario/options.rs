@@ -23,8 +23,7 @@ pub struct RunOptions {
     pub members: ScenarioToggle,
     /// Whether a client takes backups during the run, and the newest one is restored at the end.
     pub backups: ScenarioToggle,
-    /// Whether a zone is permanently lost during the run and then retired (removed from the
-    /// cluster).
+    /// Whether a zone is permanently lost during the run and then retired.
     pub retires: ScenarioToggle,
     /// Whether each zone has clients, one per shard, that cache their reads until they receive an
     /// invalidation.

@@ -1,5 +1,4 @@
-//! The part of a scenario in which a zone is permanently lost and an operator retires it (removes
-//! it from the cluster).
+//! The part of a scenario in which a zone is permanently lost and an operator retires it.
 
 use meridian_core::catalog::Mode;
 use rand::rngs::SmallRng;

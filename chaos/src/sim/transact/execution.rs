@@ -93,8 +93,7 @@ pub struct TxnExecution {
     validations: VecDeque<(ShardId, Vec<TransactionComparison>)>,
     phase: TxnPhase,
     request: Option<Request>,
-    /// The view (read-only snapshot) that the transaction reads from, if any. It must be closed at
-    /// the end.
+    /// The view that the transaction reads from, if any. It must be closed at the end.
     pub view: Option<ViewHandle>,
     shards: u16,
     key_zone: usize,
@@ -305,7 +304,7 @@ impl TxnExecution {
     }
 
     /// Returns whether the current request may be sent again after a timeout. If it opened a view
-    /// (read-only snapshot) and only the response was lost, the client simply requests a new view.
+    /// and only the response was lost, the client simply requests a new view.
     fn can_retry(&self) -> bool {
         match self.phase {
             TxnPhase::Opening | TxnPhase::Reading | TxnPhase::Validating => true,

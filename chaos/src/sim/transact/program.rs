@@ -44,10 +44,10 @@ pub struct KeyAccess {
 pub enum TxnReadMode {
     /// The keys are read one after the other, and validated when the transaction commits.
     Interactive,
-    /// The keys are read from a view (a read-only snapshot of the keyspace).
+    /// The keys are read from a view.
     View,
-    /// The keys are read inside a one-shot transaction (one that is sent as a single request), or
-    /// by a plain operation if there is only one step.
+    /// The keys are read inside a one-shot transaction, or by a plain operation if there is only
+    /// one step.
     OneShot,
 }
 
@@ -304,8 +304,7 @@ fn draw_read_mode(rng: &mut SmallRng, view_share: f64) -> TxnReadMode {
     }
 }
 
-/// Turns all writes in `steps` into reads if the transaction reads from a view, which is a
-/// read-only snapshot.
+/// Turns all writes in `steps` into reads if the transaction reads from a view.
 fn drop_view_writes(mode: TxnReadMode, mut steps: Vec<KeyAccess>) -> Vec<KeyAccess> {
     if mode == TxnReadMode::View {
         for step in &mut steps {

@@ -54,8 +54,8 @@ impl ShardLogIds {
         stamp.map(|index| index ^ self.log_of(shard).raw())
     }
 
-    /// XORs a key range's stamp (the token that validates a scan at commit) with the id of the
-    /// shard's Raft log. This both masks and unmasks it.
+    /// XORs a key range's stamp with the id of the shard's Raft log. This both masks and unmasks
+    /// it.
     pub(super) fn mask_range(&self, shard: ShardId, stamp: u128) -> u128 {
         stamp ^ u128::from(self.log_of(shard).raw())
     }
@@ -73,8 +73,8 @@ impl ShardLogIds {
         Some(UnchangedLogRange { log, from, through })
     }
 
-    /// Restores the raw read stamps (tokens that validate a transaction's reads) in a client's
-    /// request, by undoing their XOR with the Raft log ids.
+    /// Restores the raw read stamps in a client's request, by undoing their XOR with the Raft log
+    /// ids.
     pub fn unmask(&self, request: &mut Request) {
         if let Request::Shard(ShardRequest::Transact(transaction, _)) = request {
             self.unmask_all(&mut transaction.compare);

@@ -95,8 +95,8 @@ impl World {
         self.queue.after(TIMEOUT_NS, Event::Timeout { id });
     }
 
-    /// Returns the zones whose nodes can open a view (point-in-time snapshot) to back up. For a
-    /// keyspace with mirrors, that is only the home zone.
+    /// Returns the zones whose nodes can open a view to back up. For a keyspace with mirrors, that
+    /// is only the home zone.
     fn zones_with_views(&self) -> Vec<usize> {
         let zones = self.keyspace_zones().into_iter();
         zones.filter(|zone| !self.is_mirror_zone(*zone)).collect()

@@ -1,5 +1,5 @@
-//! Routes the outputs of a core (a node's state machine): messages to the network, responses to
-//! clients, and reports of internal events (observations) to the checkers.
+//! Routes the outputs of a core: messages to the network, responses to clients, and reports of
+//! internal events (observations) to the checkers.
 
 use meridian_causal::ZoneId;
 use meridian_core::api::core_routing;

@@ -78,8 +78,8 @@ impl World {
         }
     }
 
-    /// Updates what node `to` knows about the condition (disk space and damage) of node `from`.
-    /// Every message carries the condition of its sender.
+    /// Updates what node `to` knows about the condition of node `from`. Every message carries the
+    /// condition of its sender.
     pub(super) fn receive_condition(&mut self, from: usize, to: usize) -> CheckerResult {
         let condition = self.advertised_condition(from);
         let Some(machine) = self.nodes.get_mut(to).filter(|_| from != to) else {
@@ -96,8 +96,8 @@ impl World {
         self.notify_condition(to, from, condition)
     }
 
-    /// Notifies all cores of machine `to` of the condition (disk space and damage) of `node`, which
-    /// may be the same machine.
+    /// Notifies all cores of machine `to` of the condition of `node`, which may be the same
+    /// machine.
     pub(super) fn notify_condition(
         &mut self,
         to: usize,

@@ -13,8 +13,7 @@ use crate::sim::operator_plan::OperatorAction;
 /// An event that is scheduled for a point in simulated time.
 #[derive(Debug)]
 pub(super) enum Event {
-    /// A node's periodic timer fires, which sends a tick to each of its cores (the state machines
-    /// that run its replicas).
+    /// A node's periodic timer fires, which sends a tick to each of its cores.
     Tick {
         /// The index of the node.
         node: usize,
@@ -153,7 +152,7 @@ pub(super) enum Event {
     Retire(RetirementStep),
     /// All clocks skip an hour in which nothing happens.
     SkipHour,
-    /// The nemesis (fault injector) injects its next random fault.
+    /// The nemesis injects its next random fault.
     Nemesis,
     /// The scripted fault with this index is due.
     Scripted(usize),

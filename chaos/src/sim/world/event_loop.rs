@@ -1,5 +1,4 @@
-//! The simulator's event loop: dispatches each event to its handler and drives the cores (the state
-//! machines inside the nodes).
+//! The simulator's event loop: dispatches each event to its handler and drives the cores.
 
 use meridian_core::Input;
 use meridian_core::api::core_routing;

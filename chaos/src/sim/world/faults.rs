@@ -1,4 +1,4 @@
-//! Applies the faults that the nemesis (fault injector) chooses, and ends them again.
+//! Applies the faults that the nemesis chooses, and ends them again.
 
 use meridian_core::api::node_condition::NodeCondition;
 use meridian_core::catalog::Mode;

@@ -5,8 +5,8 @@
 //! (`node_index`). A removed machine can rejoin at the same index, as a new node with an empty
 //! disk.
 //!
-//! Machines follow the newest catalog (cluster metadata) on any node: a machine is started when its
-//! node appears in that catalog, and shut down when its node is removed.
+//! Machines follow the newest catalog on any node: a machine is started when its node appears in
+//! that catalog, and shut down when its node is removed.
 
 use std::sync::Arc;
 

@@ -1,10 +1,9 @@
 //! Rolling upgrades: some nodes start with the previous release, are upgraded one at a time during
 //! the run, and are occasionally downgraded again.
 //!
-//! An old node supports the feature levels (versions of the stored formats and messages) up to the
-//! scenario's `previous_level`, and treats data of a later level as corruption. A node is downgraded
-//! only while another member is still old. After that, the cluster may raise its feature level, which
-//! cannot be undone.
+//! An old node supports the feature levels up to the scenario's `previous_level`, and treats data of
+//! a later level as corruption. A node is downgraded only while another member is still old. After
+//! that, the cluster may raise its feature level, which cannot be undone.
 
 use meridian_core::Input;
 use meridian_core::catalog::feature_level::{FeatureLevel, VersionAnnouncement};
@@ -104,7 +103,7 @@ impl World {
     }
 
     /// Simulates the connection of a newly started node to its peers: both ends of each link
-    /// announce the feature level (format version) that they support.
+    /// announce the feature level that they support.
     pub(super) fn connect_peers(&mut self, node: usize) -> CheckerResult {
         for other in 0..self.nodes.len() {
             let is_up = self.nodes.get(other).is_some_and(SimNode::is_up);
@@ -138,8 +137,8 @@ impl World {
         }
     }
 
-    /// Describes a node or Raft group that has not reached the newest feature level (cluster
-    /// version), if there is one. Called after all nodes have been upgraded.
+    /// Describes a node or Raft group that has not reached the newest feature level, if there is
+    /// one. Called after all nodes have been upgraded.
     pub(super) fn pending_upgrade(&self) -> Option<String> {
         let machines = self.nodes.iter().enumerate();
         for (node, machine) in machines.filter(|(node, _)| self.is_member(*node)) {

@@ -1,5 +1,5 @@
 //! The simulated world: one event queue that drives the machines, the network, the clients, the
-//! nemesis (fault injector) and the checkers.
+//! nemesis and the checkers.
 //!
 //! A run has two phases:
 //! * In the *safety* phase, clients generate load and the nemesis injects faults, for the requested
@@ -117,8 +117,8 @@ pub struct RunStats {
     pub snapshots: u64,
     /// Number of responses from read-only mirrors that the checkers verified.
     pub mirror_reads: u64,
-    /// Number of distinct mirror snapshots (generations) from which responses were checked, counted
-    /// once per zone.
+    /// Number of distinct mirror generations from which responses were checked, counted once per
+    /// zone.
     pub generations: u64,
     /// The outcomes of the keyspace's alters (changes of its replication policy).
     pub alters: PolicyChangeCounts,
@@ -199,8 +199,8 @@ pub struct World {
     /// The total time by which all clocks were advanced to skip idle hours instead of simulating
     /// them, in milliseconds.
     skipped_ms: u64,
-    /// The newest catalog (cluster metadata) on any node, tracked in runs with membership changes.
-    /// `synced_revision` is the catalog revision for which machines were last started and stopped.
+    /// The newest catalog on any node, tracked in runs with membership changes. `synced_revision`
+    /// is the catalog revision for which machines were last started and stopped.
     latest_catalog: Arc<Catalog>,
     synced_revision: u64,
     /// The nodes that lost their disks.

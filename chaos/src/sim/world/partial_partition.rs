@@ -111,10 +111,9 @@ impl World {
         }
     }
 
-    /// Returns whether the control group (the Raft group that stores the cluster metadata) is
-    /// guaranteed a quorum while a node is partitioned.
+    /// Returns whether the control group is guaranteed a quorum while a node is partitioned.
     ///
-    /// Relaying messages through other nodes requires feature level (cluster version) 10
+    /// Relaying messages through other nodes requires feature level 10
     /// (`docs/internals/membership.md`). Below that level a partitioned voter is unavailable, and
     /// so is a voter that has lost its disk, until it is readmitted and its replica is replaced.
     fn can_keep_control_quorum(&self) -> bool {

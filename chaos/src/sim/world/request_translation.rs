@@ -1,5 +1,5 @@
-//! Translates a client's request into the form that a core (a node's state machine) expects, as the
-//! server does in a real node.
+//! Translates a client's request into the form that a core expects, as the server does in a real
+//! node.
 //!
 //! Simulated requests use [`KeyspaceId::DEFAULT`] to mean "the keyspace named `default`", just as
 //! real clients use the name. The node that receives a request:
@@ -34,7 +34,7 @@ const STALE_ROUTE_EVERY: u64 = 8;
 pub(super) const KEYSPACE_NAME: &str = "default";
 
 impl World {
-    /// Returns the catalog (cluster metadata) that `node` has, or `None` if the node is down.
+    /// Returns the catalog that `node` has, or `None` if the node is down.
     pub(super) fn catalog_of(&self, node: usize) -> Option<Arc<Catalog>> {
         self.nodes.get(node)?.catalog()
     }
@@ -161,7 +161,7 @@ fn stale_route(catalog: &Catalog, id: u64, zone: ZoneId) -> Option<&Keyspace> {
 }
 
 /// Makes some writes to an `async` keyspace wait until two zones have them. The choice depends only
-/// on the op id (idempotency key), so that retries make the same choice.
+/// on the op id, so that retries make the same choice.
 fn set_write_level(keyspace: &Keyspace, request: &mut Request) {
     let policy = &keyspace.policy;
     let is_multi_zone = policy.mode == Mode::Async && policy.zones.len() > 1;

@@ -76,8 +76,7 @@ impl World {
     ///
     /// Returns `false` if the request must not be sent there. This happens when an earlier attempt
     /// has an unknown outcome and the name moved during a rolling upgrade. The previous release
-    /// does not pass transactions' op ids (idempotency keys) on to the new keyspace, so it forbids
-    /// such a retry.
+    /// does not pass transactions' op ids on to the new keyspace, so it forbids such a retry.
     pub(super) fn record_txn_target(
         &mut self,
         (index, sent): (usize, u32),
@@ -181,8 +180,7 @@ impl World {
         self.queue.after(pause, Event::WakeTxn { client: index });
     }
 
-    /// Sends a request to close a transaction's view (read snapshot), without waiting for the
-    /// response.
+    /// Sends a request to close a transaction's view, without waiting for the response.
     fn close_view(&mut self, index: usize, request: Request) {
         let topology = self.scenario.topology;
         let Some(client) = self.txn_clients.get_mut(index) else {

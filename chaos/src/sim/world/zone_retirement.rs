@@ -28,8 +28,8 @@ use crate::sim::scenario::ZoneFailure;
 pub(super) enum RetirementStep {
     /// The zone loses power or is partitioned.
     LoseZone,
-    /// The operator requests that the lost zone be retired (removed from the cluster permanently).
-    /// This repeats until the zone has been removed.
+    /// The operator requests that the lost zone be retired. This repeats until the zone has been
+    /// removed.
     Request,
     /// The machine with this index, which is in the lost zone, learns that it was removed from the
     /// cluster, and shuts down.

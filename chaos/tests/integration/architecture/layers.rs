@@ -46,8 +46,8 @@ const LAYERS: &[&str] = &[
     "lib",
 ];
 
-/// Types that any layer (top-level module) of `meridian-core` may import, because many layers add
-/// their own `impl` blocks to them.
+/// Types that any layer of `meridian-core` may import, because many layers add their own `impl`
+/// blocks to them.
 const SHARED_TYPES: &[&str] = &["crate::core::Core", "crate::node_context::NodeContext"];
 
 /// A source file, reduced to its production code.

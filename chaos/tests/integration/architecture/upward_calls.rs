@@ -9,8 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::layers::{SourceFile, core_sources};
 
-/// The current number of calls from a layer (top-level module) of `meridian-core` to methods that a
-/// higher layer defines. Never raise it; lower it when you remove such a call.
+/// The current number of calls from a layer of `meridian-core` to methods that a higher layer
+/// defines. Never raise it; lower it when you remove such a call.
 const UPWARD_CALLS_MAX: usize = 22;
 
 /// The source text that can precede a method name in a call, such as `self.`, each with the type of
@@ -74,7 +74,7 @@ fn leading_identifier(text: &str) -> &str {
 }
 
 /// Maps a method name to its definitions. Each is a pair of the type that has the method and the
-/// layer (top-level module) that defines it.
+/// layer that defines it.
 type MethodDefinitions = BTreeMap<String, BTreeSet<(String, String)>>;
 
 fn index_methods(sources: &[SourceFile]) -> MethodDefinitions {
@@ -127,8 +127,8 @@ fn called_methods<'a>(code: &'a str, receiver: &'a str) -> impl Iterator<Item = 
     })
 }
 
-/// Returns the layer (top-level module) that defines the called method, if it is unambiguously a
-/// method of `Core`, `Group` or `NodeContext`.
+/// Returns the layer that defines the called method, if it is unambiguously a method of `Core`,
+/// `Group` or `NodeContext`.
 fn defining_layer<'a>(methods: &'a MethodDefinitions, call: &MethodCall<'_>) -> Option<&'a str> {
     let definitions = methods.get(call.name)?;
     let mut candidates = definitions.iter().filter(|(owner, _)| owner == call.owner);
@@ -139,8 +139,7 @@ fn defining_layer<'a>(methods: &'a MethodDefinitions, call: &MethodCall<'_>) -> 
     (is_known && (is_unique || !call.is_variable)).then_some(layer)
 }
 
-/// Lists the calls in `sources` to methods that are defined in a higher layer (top-level module)
-/// than the caller.
+/// Lists the calls in `sources` to methods that are defined in a higher layer than the caller.
 fn upward_calls(sources: &[SourceFile]) -> Vec<String> {
     let methods = index_methods(sources);
     let mut found = Vec::new();

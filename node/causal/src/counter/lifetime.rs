@@ -12,7 +12,7 @@ use crate::counter::read_next_actor;
 use crate::version_grouping::NEVER_MS;
 use crate::{Dot, Incarnation};
 
-/// The most recent expiry that one writer (actor) has set on a counter.
+/// The most recent expiry that one writer has set on a counter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct ActorExpiry {
     /// Sequence number of the write that set the expiry.
@@ -25,7 +25,7 @@ pub(crate) struct ActorExpiry {
     pub(crate) set_at_ms: u64,
 }
 
-/// The expiry times of a counter, by the writer (actor) that set them.
+/// The expiry times of a counter, by the writer that set them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct ExpiryByActor {
     pub(crate) entries: BTreeMap<Incarnation, ActorExpiry>,

@@ -30,7 +30,7 @@ use crate::codec::{
 use crate::counter::lifetime::CounterLifetime;
 use crate::{Content, Dot, Hlc, Incarnation, Sibling};
 
-/// The running total of the increments that one writer (actor) has made to a counter.
+/// The running total of the increments that one writer has made to a counter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct ActorTotal {
     /// Sequence number of the increment that started this total.
@@ -426,8 +426,7 @@ const HAS_LIFETIME: u8 = 1 << 2;
 /// numbers and two amounts.
 const ACTOR_TOTAL_BYTES_MIN: usize = 11;
 
-/// Minimum encoded size of a `ResetPoint`: the writer id (zone and random nonce), two sequence
-/// numbers and one amount.
+/// Minimum encoded size of a `ResetPoint`: the writer id, two sequence numbers and one amount.
 const RESET_POINT_BYTES_MIN: usize = 10;
 
 pub(crate) fn read_next_actor(

@@ -337,8 +337,8 @@ fn start_time_ms(version: &GroupedVersion<'_>) -> u64 {
         .unwrap_or(0)
 }
 
-/// Builds a map from the separate records (subkeys) that store its expiry and its fields. They must
-/// be added in key order.
+/// Builds a map from the separate subkeys that store its expiry and its fields. They must be added
+/// in key order.
 #[derive(Debug, Default)]
 pub struct MapBuilder {
     versions: Vec<FieldVersion>,

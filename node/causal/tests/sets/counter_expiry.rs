@@ -49,7 +49,7 @@ struct SimulatedZone {
 struct ExpirySimulation {
     zones: Vec<SimulatedZone>,
     effects: BTreeMap<Dot, (Sibling, CausalContext)>,
-    /// For each write, the ids (dots) of the writes that it had seen.
+    /// For each write, the dots of the writes that it had seen.
     seen: BTreeMap<Dot, BTreeSet<Dot>>,
     /// The expiry time set by each write, and whether the write replaced the expiry times that it
     /// had seen.

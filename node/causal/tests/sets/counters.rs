@@ -1,8 +1,8 @@
 //! Model test of a counter in three zones that increment, set and delete it, replicate in order and
 //! run anti-entropy. Nothing expires. A zone may continue from an old copy of its store.
 //!
-//! The model tracks causality with plain sets of write ids (dots). The expected value is the newest
-//! value that was set, plus every increment that no set or delete had seen.
+//! The model tracks causality with plain sets of dots. The expected value is the newest value that
+//! was set, plus every increment that no set or delete had seen.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,6 +1,6 @@
 //! A simulation of zones that write and replicate, with a reference model. For every write, the
-//! model records the writes that its author had seen as plain sets of write ids (dots). It never
-//! relies on the causal contexts under test.
+//! model records the writes that its author had seen as plain sets of dots. It never relies on the
+//! causal contexts under test.
 //!
 //! The model keeps two histories. `seen` is transitively closed: a client that reads a key has seen
 //! every write of that key known to the zone. `returned` is strict: it contains only the siblings

@@ -1,6 +1,6 @@
 //! Messages of the handover: when an alter replaces a keyspace with a successor, the old Raft
-//! groups transfer their leases, the op ids (idempotency keys) of their transactions and the
-//! results of their writes to the new groups. See "Handover" in `docs/internals/mode-changes.md`.
+//! groups transfer their leases, the op ids of their transactions and the results of their writes
+//! to the new groups. See "Handover" in `docs/internals/mode-changes.md`.
 
 use bytes::Bytes;
 use meridian_causal::{Incarnation, OpId};
@@ -33,8 +33,7 @@ pub struct HandoverPageCursor {
     /// group that was restored from an old disk reuses log indexes, so a request with another
     /// incarnation starts from the beginning.
     pub incarnation: Option<Incarnation>,
-    /// The cursor into the op id (idempotency key) records. Only the group that hands them over
-    /// interprets it.
+    /// The cursor into the op id records. Only the group that hands them over interprets it.
     pub operations: Bytes,
     /// The cursor into the lease records. `None` unless the old groups are being sealed, which
     /// stops their writes.
@@ -66,7 +65,7 @@ impl LeaseRecordCursor {
 pub struct HandoverPage {
     /// Where the next page starts.
     pub next: HandoverPageCursor,
-    /// Whether the sending group has more op id (idempotency key) records beyond `next`.
+    /// Whether the sending group has more op id records beyond `next`.
     pub has_backlog: bool,
     /// The timestamp below which the sending group no longer retains op ids
     /// (`ShardMeta::op_floor_ms`).

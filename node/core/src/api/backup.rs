@@ -11,15 +11,15 @@ use crate::ids::{KeyspaceId, ShardId};
 /// A position in the Raft log of a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogPosition {
-    /// Identifies the log by its group's incarnation, an id that changes when the group loses or
-    /// rolls back its data.
+    /// Identifies the log by its group's incarnation, which changes when the group loses or rolls
+    /// back its data.
     pub log: Incarnation,
     /// The log index.
     pub index: u64,
 }
 
 /// A backup's query for the changes to one shard since an earlier log position. It reads from a
-/// view (a point-in-time snapshot of the keyspace).
+/// view.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupQuery {
     /// The shard.
@@ -119,16 +119,16 @@ pub struct RestoreBatch {
     pub keyspace: KeyspaceId,
     /// The shard.
     pub shard: ShardId,
-    /// The writer id (incarnation) in the ids of the restored versions. It identifies the zone in
-    /// which they were written.
+    /// The incarnation in the ids of the restored versions. It identifies the zone in which they
+    /// were written.
     pub incarnation: Incarnation,
-    /// The sequence number in the write id (dot) of the first version.
+    /// The sequence number in the dot of the first version.
     pub first: u64,
     /// The versions to restore, each in the form of a replicated write that replaces no other
     /// version.
     pub effects: Vec<Effect>,
-    /// The timestamp below which the restored shard remembers no op ids (idempotency keys). The
-    /// outcome of an operation with an earlier op id is unknown to this shard.
+    /// The timestamp below which the restored shard remembers no op ids. The outcome of an
+    /// operation with an earlier op id is unknown to this shard.
     pub op_floor_ms: u64,
 }
 
@@ -138,13 +138,13 @@ pub struct RestoreProgress {
     /// The write sequence number up to which the shard has received all restored versions. 0 in the
     /// response to a request that writes no versions.
     pub through: u64,
-    /// The timestamp below which the shard remembers no op ids (idempotency keys). The outcome of
-    /// an operation with an earlier op id is unknown.
+    /// The timestamp below which the shard remembers no op ids. The outcome of an operation with an
+    /// earlier op id is unknown.
     pub op_floor_ms: u64,
 }
 
 impl BackupRequest {
-    /// Returns the lowest feature level (cluster-wide format version) that supports this request.
+    /// Returns the lowest feature level that supports this request.
     pub(crate) fn required_level(&self) -> FeatureLevel {
         let is_subkey = |effect: &Effect| Subkey::parse(&effect.key).is_some();
         let is_member = |effect: &Effect| matches!(Subkey::parse(&effect.key), Some(Subkey { kind: SubkeyKind::Field(name), .. }) if CollectionKind::of_field(name).is_some());

@@ -8,9 +8,9 @@ use crate::ids::ShardId;
 /// A position in a shard's sequence of changes, up to which a reader has seen them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ChangePosition {
-    /// The lower half of the incarnation of the group that numbered the change. The incarnation is
-    /// an id that changes when the group loses or rolls back its data, after which the same numbers
-    /// refer to different changes.
+    /// The lower half of the incarnation of the group that numbered the change. The incarnation
+    /// changes when the group loses or rolls back its data, after which the same numbers refer to
+    /// different changes.
     pub incarnation: u32,
     /// The sequence number of the last change that the reader has seen.
     pub change: u64,

@@ -23,8 +23,7 @@ use crate::catalog::users::Users;
 use crate::error::Error;
 use crate::ids::{GroupId, KeyspaceId, NodeId, RequestId};
 
-/// An event that the driver (the server or the simulator) passes to a core, the state machine that
-/// runs some of a node's shards.
+/// An event that the driver passes to a core.
 #[derive(Clone, Debug)]
 pub enum Input {
     /// Advances the core's timers. Sent every [`tick_ms`](crate::config::Timing::tick_ms).
@@ -80,8 +79,7 @@ pub enum Input {
     },
 }
 
-/// The outputs of a core. The driver (the server or the simulator) drains all of them after each
-/// event loop iteration.
+/// The outputs of a core. The driver drains all of them after each event loop iteration.
 #[derive(Debug, Default)]
 pub struct Outputs {
     /// Messages to other nodes, in sending order for each node.
@@ -156,8 +154,8 @@ impl Outputs {
     }
 }
 
-/// A read whose consistency requirement is met, so that the driver (the server or the simulator)
-/// may serve it from storage, now or later.
+/// A read whose consistency requirement is met, so that the driver may serve it from storage, now
+/// or later.
 #[derive(Clone, Debug)]
 pub struct ReleasedRead {
     /// The id that the driver or the forwarding node has assigned to the request.
@@ -170,15 +168,14 @@ pub struct ReleasedRead {
     pub query: Query,
     /// The snapshot to read, if the read must not see a later state of the engine.
     pub pinned: Option<PinnedSnapshot>,
-    /// The group's applied index when it cleared the read for serving. 0 for a read of a view (a
-    /// point-in-time snapshot).
+    /// The group's applied index when it cleared the read for serving. 0 for a read of a view.
     pub(crate) applied: u64,
     /// Versions that expire by this time are hidden, even if their expiry is not logged yet. With
     /// `None`, the stored state is returned as it is.
     pub(crate) expired_by_ms: Option<u64>,
     /// The metadata to add to the result, if the result must be a [`ReadResult::Annotated`].
     pub(crate) metadata: Option<ReadMetadata>,
-    /// The generation (snapshot copy) to read, for a read of a mirror.
+    /// The generation to read, for a read of a mirror.
     pub(crate) mirror: Option<MirrorReadInfo>,
     /// The level and the session of the request, if another replica can serve it.
     pub(crate) request: Option<(ReadLevel, Option<Box<ShardSession>>)>,
@@ -201,8 +198,8 @@ impl std::fmt::Debug for PinnedSnapshot {
     }
 }
 
-/// The storage writes of one turn (one iteration of a core's event loop). The driver must write
-/// them atomically before it calls [`Core::on_batch_written`](crate::Core::on_batch_written).
+/// The storage writes of one turn. The driver must write them atomically before it calls
+/// [`Core::on_batch_written`](crate::Core::on_batch_written).
 #[derive(Debug)]
 pub struct TurnBatch {
     /// The storage writes of all of the core's Raft groups.
@@ -311,10 +308,9 @@ pub enum Observation {
         /// The key's live versions, or `None` if it has none.
         live: Option<LiveVersions>,
     },
-    /// This core retained a group's state as its part of a view (a consistent snapshot of all
-    /// shards).
+    /// This core retained a group's state as its part of a view.
     Pinned {
-        /// The id of the view (consistent snapshot).
+        /// The id of the view.
         view: u64,
         /// The group.
         group: GroupId,
@@ -362,7 +358,7 @@ pub enum SyncReadStep {
 }
 
 /// The points at which the simulator may crash a node: in a multi-shard transaction, while a view
-/// (consistent snapshot) opens, or in a mirror update.
+/// opens, or in a mirror update.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum CrashPoint {
     /// The coordinator has started the attempt, but has sent no prepare request yet.

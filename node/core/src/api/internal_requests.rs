@@ -1,5 +1,5 @@
-//! Requests that cores send to each other, and their responses. They implement transactions,
-//! consistent snapshots (views), read levels, mirroring and keyspace alters.
+//! Requests that cores send to each other, and their responses. They implement transactions, views,
+//! read levels, mirroring and keyspace alters.
 //!
 //! A request is routed to the responsible core on any node. Drivers never send these requests or
 //! see their responses. The `transactions` module describes which core sends which request, and
@@ -45,14 +45,14 @@ pub enum InternalRequest {
         /// The id of the transaction attempt.
         id: TransactionId,
     },
-    /// Retains (pins) a shard's current state as its part of a view, a consistent snapshot of all
-    /// shards. The group holds back its responses until the view is confirmed.
+    /// Retains (pins) a shard's current state as its part of a view. The group holds back its
+    /// responses until the view is confirmed.
     ViewPin {
         /// The keyspace.
         keyspace: KeyspaceId,
         /// The shard.
         shard: ShardId,
-        /// The id of the view (consistent snapshot) that is being opened.
+        /// The id of the view that is being opened.
         id: u64,
     },
     /// Reports that every shard has retained (pinned) its state for a consistent snapshot, so the
@@ -63,7 +63,7 @@ pub enum InternalRequest {
         keyspace: KeyspaceId,
         /// The shard.
         shard: ShardId,
-        /// The id of the view (consistent snapshot) that is being opened.
+        /// The id of the view that is being opened.
         id: u64,
         /// For each shard, the node that retains its state for the snapshot, and the log index of
         /// that state.
@@ -94,18 +94,17 @@ pub enum InternalRequest {
         /// The key.
         key: Bytes,
     },
-    /// Releases the state that a shard retained for a view (a consistent snapshot of all shards).
+    /// Releases the state that a shard retained for a view.
     ViewDrop {
         /// The keyspace.
         keyspace: KeyspaceId,
         /// The shard.
         shard: ShardId,
-        /// The id of the view (consistent snapshot) to release.
+        /// The id of the view to release.
         id: u64,
     },
-    /// Reports the state of a mirror zone and requests the newest cut (consistent snapshot) of the
-    /// keyspace. Sent by the node that coordinates the zone's mirror to the leader of the first
-    /// shard.
+    /// Reports the state of a mirror zone and requests the newest cut of the keyspace. Sent by the
+    /// node that coordinates the zone's mirror to the leader of the first shard.
     MirrorCut {
         /// The keyspace.
         keyspace: KeyspaceId,
@@ -127,11 +126,11 @@ pub enum InternalRequest {
         /// The snapshot to copy and the generation number to store it under, if there is one to
         /// copy.
         order: Option<MirrorReceiveOrder>,
-        /// The number of the generation (snapshot copy) that the mirror zone serves.
+        /// The number of the generation that the mirror zone serves.
         served_generation: u64,
     },
-    /// Asks the node that coordinates a zone's mirror which generation (snapshot copy) the zone
-    /// serves. Sent within a mirror zone.
+    /// Asks the node that coordinates a zone's mirror which generation the zone serves. Sent within
+    /// a mirror zone.
     MirrorPointer {
         /// The keyspace.
         keyspace: KeyspaceId,
@@ -245,7 +244,7 @@ pub enum InternalResponse {
     Resolved,
     /// The outcome of the transaction, or `None` while it is undecided.
     Outcome(Option<TxnDecision>),
-    /// The shard has retained (pinned) its current state for the requested snapshot.
+    /// The shard has retained its current state for the requested snapshot.
     ViewPinned {
         /// The log index of the state that the shard retains for the snapshot.
         index: u64,
@@ -265,7 +264,7 @@ pub enum InternalResponse {
     },
     /// A replica's state of the key.
     ZoneKeyState(Box<ZoneKeyState>),
-    /// The newest cut (consistent snapshot) that the requesting mirror zone does not serve yet.
+    /// The newest cut that the requesting mirror zone does not serve yet.
     MirrorCut {
         /// The snapshot that is offered to the mirror and its age in milliseconds, or `None` if
         /// there is no newer one.
@@ -277,8 +276,8 @@ pub enum InternalResponse {
     MirrorWait,
     /// The progress of one shard's mirror.
     MirrorProgress(ShardMirrorReport),
-    /// The generation (snapshot copy) that the mirror zone serves, and an upper bound of its age in
-    /// milliseconds, if known.
+    /// The generation that the mirror zone serves, and an upper bound of its age in milliseconds,
+    /// if known.
     MirrorPointer(Option<(ServedGeneration, Option<u64>)>),
     /// A page of the transaction op ids and leases of a group that a keyspace alter replaces.
     HandoverPage(Box<HandoverPage>),

@@ -44,8 +44,8 @@ pub struct LeaseAcquire {
     pub name: Bytes,
     /// The time after which the lease expires unless it is renewed.
     pub ttl_ms: u64,
-    /// The idempotency key of the acquisition. All retries get the fencing token of the first
-    /// attempt that was granted. The op id's timestamp field holds the attempt number.
+    /// The op id of the acquisition. All retries get the fencing token of the first attempt that
+    /// was granted. The op id's timestamp field holds the attempt number.
     pub op_id: OpId,
     /// Whether to wait while another client holds the lease.
     pub wait: bool,
@@ -86,8 +86,7 @@ pub struct AcquireLeaseOp {
     pub name: Bytes,
     /// The time after which the lease expires unless it is renewed.
     pub ttl_ms: u64,
-    /// The prospective owner, identified by the `id` field of the request's op id (idempotency
-    /// key).
+    /// The prospective owner, identified by the `id` field of the request's op id.
     pub owner: u128,
     /// The request that waits for the outcome.
     pub waiter: ProposalWaiter,
@@ -134,8 +133,7 @@ pub struct LeaseRecord {
     pub token: u64,
     /// The time after which the lease expires unless it is renewed.
     pub ttl_ms: u64,
-    /// The holder, identified by the `id` field of the op id (idempotency key) with which it
-    /// acquired the lease.
+    /// The holder, identified by the `id` field of the op id with which it acquired the lease.
     pub owner: u128,
     /// The time of the acquisition, by the group's clock. Used only for display.
     pub acquired: Hlc,

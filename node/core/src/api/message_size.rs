@@ -19,8 +19,7 @@ use meridian_causal::{Content, MemberResult};
 /// Estimated size of a message, excluding its keys and values.
 const OVERHEAD: usize = 64;
 
-/// Estimated size of an effect (a committed write that is replicated to another zone), excluding
-/// its key and value.
+/// Estimated size of an effect, excluding its key and value.
 const EFFECT_OVERHEAD: usize = 96;
 
 /// Returns the approximate size of `message` in bytes.

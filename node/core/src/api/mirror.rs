@@ -11,7 +11,7 @@ use crate::ids::NodeId;
 /// A consistent snapshot of all shards of a keyspace at one point in time.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cut {
-    /// The id of the view (the open read-only snapshot) from which this cut is read.
+    /// The id of the view from which this cut is read.
     pub view: u64,
     /// The time at which this snapshot was started, by the wall clock of the node that took it. It
     /// increases from one snapshot of a leader to the next.
@@ -20,8 +20,7 @@ pub struct Cut {
     pub pins: Vec<NodeId>,
 }
 
-/// Identifies the generation (numbered copy of a home zone snapshot) from which a mirror served a
-/// read, and gives its age.
+/// Identifies the generation from which a mirror served a read, and gives its age.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MirrorReadInfo {
     /// The number of the mirror's snapshot copy. Each zone numbers its own copies.
@@ -37,7 +36,7 @@ pub struct MirrorReadInfo {
 /// The state that a mirror zone reports to the home zone when it polls for a new snapshot.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MirrorZoneReport {
-    /// The number of the generation (snapshot copy) that the zone serves, or 0 if there is none.
+    /// The number of the generation that the zone serves, or 0 if there is none.
     pub generation: u64,
     /// The time at which the home zone took the snapshot that the zone serves, or 0 if it serves
     /// none.
@@ -57,11 +56,11 @@ pub struct MirrorZoneReport {
 /// A node's report on its mirror of one shard.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShardMirrorReport {
-    /// The number of the newest generation (snapshot copy) that is durable on the node, and the id
-    /// of the snapshot that it copies. 0 if there is none.
+    /// The number of the newest generation that is durable on the node, and the id of the snapshot
+    /// that it copies. 0 if there is none.
     pub durable: (u64, u64),
-    /// The number of the generation (snapshot copy) that the node is receiving, and the id of the
-    /// snapshot that it copies.
+    /// The number of the generation that the node is receiving, and the id of the snapshot that it
+    /// copies.
     pub receiving: Option<(u64, u64)>,
     /// The bytes and keys received for the newer of the snapshot copies in `durable` and
     /// `receiving`.
@@ -71,8 +70,7 @@ pub struct ShardMirrorReport {
 }
 
 impl ShardMirrorReport {
-    /// Returns the highest number of any generation (snapshot copy) on the node, whether durable or
-    /// being received.
+    /// Returns the highest number of any generation on the node, whether durable or being received.
     pub(crate) fn max_generation(&self) -> u64 {
         let receiving = self.receiving.map_or(0, |(generation, _)| generation);
         receiving.max(self.durable.0)
@@ -104,8 +102,8 @@ pub struct MirrorBase {
 /// One page of the changes to a shard, sent to a mirror.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MirrorPage {
-    /// Identifies the Raft log of the home zone's group by the group's incarnation, an id that
-    /// changes when the group loses or rolls back its data.
+    /// Identifies the Raft log of the home zone's group by the group's incarnation, which changes
+    /// when the group loses or rolls back its data.
     pub source: Incarnation,
     /// The index in the Raft log of the home zone's group at which the snapshot was taken.
     pub index: u64,
@@ -153,8 +151,8 @@ impl MirrorPage {
 /// An operator's or client's request about the mirrors of a keyspace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MirrorRequest {
-    /// Returns the generation (snapshot copy) that the receiving node would serve now. Handled
-    /// immediately and never forwarded.
+    /// Returns the generation that the receiving node would serve now. Handled immediately and
+    /// never forwarded.
     CurrentGeneration,
     /// Returns the status of all mirrors, as known to the home zone.
     Status,
@@ -189,7 +187,7 @@ pub struct ZoneMirrorStatus {
     pub since_contact_ms: Option<u64>,
 }
 
-/// The record of the generation (numbered copy of a home zone snapshot) that a mirror zone serves.
+/// The record of the generation that a mirror zone serves.
 ///
 /// Invariant: all shards of this generation are durable in the zone.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,5 +1,4 @@
-//! The inputs and outputs of a core (the deterministic state machine that runs a share of a node's
-//! replicas): requests, responses and the messages between nodes.
+//! The inputs and outputs of a core: requests, responses and the messages between nodes.
 //!
 //! The *driver* is the code that runs a core, which is either the server or the simulator.
 

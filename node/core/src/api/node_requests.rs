@@ -100,7 +100,7 @@ pub enum NodeRequest {
 }
 
 impl NodeRequest {
-    /// Returns the lowest feature level (cluster-wide format version) that supports this request.
+    /// Returns the lowest feature level that supports this request.
     pub(crate) const fn required_level(&self) -> FeatureLevel {
         match self {
             Self::ZoneRemove { .. } => FeatureLevel::ZONE_REMOVAL,

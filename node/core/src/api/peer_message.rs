@@ -102,15 +102,14 @@ pub enum ReplicationMessage {
         /// Whether the sender must resume from `received`, because the writes that it sent beyond
         /// that did not arrive.
         rewind: bool,
-        /// The incarnation of the receiving group, an id that changes when the group loses or rolls
-        /// back its data. Acknowledgments from another incarnation do not count.
+        /// The incarnation of the receiving group, which changes when the group loses or rolls back
+        /// its data. Acknowledgments from another incarnation do not count.
         incarnation: Incarnation,
         /// A time, in milliseconds since 1970, by which no live version in the receiving shard
         /// expires, given all writes in `received`. `None` if the receiver does not report it.
         no_expiry_by_ms: Option<u64>,
     },
-    /// From the sender: consecutive committed writes (effects) that `incarnation` numbered
-    /// `first, first + 1, …`.
+    /// From the sender: consecutive effects that `incarnation` numbered `first, first + 1, …`.
     Effects {
         /// The id under which the originating group numbered these writes.
         incarnation: Incarnation,
@@ -195,8 +194,8 @@ pub enum ReplicationMessage {
         /// The first key that was not compared, if the response is full.
         next: Option<Bytes>,
     },
-    /// From the receiver: requests the op id (idempotency key) records in the sender's snapshot for
-    /// the writes that the receiver is missing.
+    /// From the receiver: requests the op id records in the sender's snapshot for the writes that
+    /// the receiver is missing.
     ///
     /// The key states do not contain all op ids, because a replaced version leaves no trace in
     /// them.
@@ -208,8 +207,7 @@ pub enum ReplicationMessage {
         /// The writes that the receiver has.
         received: VersionVector,
     },
-    /// From the sender: one page of the op id (idempotency key) records in its anti-entropy
-    /// snapshot.
+    /// From the sender: one page of the op id records in its anti-entropy snapshot.
     AntiEntropyOpIds {
         /// The id of the anti-entropy round.
         session: u64,
@@ -217,7 +215,7 @@ pub enum ReplicationMessage {
         from: Bytes,
         /// The cursor for the next page. Empty if this is the last page.
         next: Bytes,
-        /// The timestamp below which the sender has discarded op ids (idempotency keys).
+        /// The timestamp below which the sender has discarded op ids.
         floor_ms: u64,
         /// The op ids and their recorded outcomes.
         operations: Vec<(Bytes, Bytes)>,
@@ -282,7 +280,7 @@ pub enum RaftSnapshotMessage {
     },
 }
 
-/// The messages with which nodes exchange the random identities of their stores (data directories).
+/// The messages with which nodes exchange the random identities of their stores.
 ///
 /// A node with an empty store learns from them whether it may bootstrap the cluster or was wiped,
 /// and the control group learns the store of every node. See `membership::bootstrap`.
@@ -321,8 +319,7 @@ pub enum AdmissionMessage {
         /// if the responder's catalog has `store` on record.
         admitted: Option<StoreGeneration>,
         /// If the responder's catalog has a different store on record for the requesting node, that
-        /// store's generation (a number that increases with each disk wipe). Nodes of release
-        /// `b61ec86` and earlier do not report it.
+        /// store's generation. Nodes of release `b61ec86` and earlier do not report it.
         replaced_by: Option<StoreGeneration>,
         /// The id of the requesting node's process start, copied from its `Hello`.
         run: u64,

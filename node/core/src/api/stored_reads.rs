@@ -1,5 +1,5 @@
-//! The values that a transaction has read, in the form in which they are stored with its op id
-//! (idempotency key). A retry of the transaction returns them.
+//! The values that a transaction has read, in the form in which they are stored with its op id. A
+//! retry of the transaction returns them.
 
 use bytes::Bytes;
 use meridian_causal::SiblingSet;

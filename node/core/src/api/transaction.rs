@@ -45,7 +45,7 @@ impl TransactionId {
 pub struct Transaction {
     /// The keyspace that contains all keys of the transaction.
     pub keyspace: KeyspaceId,
-    /// The idempotency key, which makes retries take effect only once.
+    /// The op id, which makes retries take effect only once.
     pub op_id: OpId,
     /// The comparisons to evaluate.
     pub compare: Vec<TransactionComparison>,
@@ -168,9 +168,9 @@ pub struct TransactionResult {
 pub enum ActionResult {
     /// The siblings that a read returned.
     Read(SiblingSet),
-    /// The write took effect. In the shard that decides the transaction, this has the write's id
-    /// (dot) and the context for the next write. In other shards it is `None`: the write is
-    /// certain, but gets its id shortly afterwards.
+    /// The write took effect. In the shard that decides the transaction, this has the write's dot
+    /// and the context for the next write. In other shards it is `None`: the write is certain, but
+    /// gets its id shortly afterwards.
     Written(Option<(Dot, CausalContext)>),
 }
 

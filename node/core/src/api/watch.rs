@@ -51,8 +51,7 @@ pub enum WatchSelection {
 pub struct WatchPageLimits {
     /// Maximum number of changes to examine.
     pub changes: u64,
-    /// Maximum size of the records to examine per incarnation (writer to the shard). The first
-    /// record is always included.
+    /// Maximum size of the records to examine per incarnation. The first record is always included.
     pub bytes: usize,
 }
 
@@ -94,7 +93,7 @@ pub struct WatchedChange {
     pub key: Bytes,
     /// The written content, which is a tombstone for a delete or an expiry.
     pub content: Content,
-    /// The unique id (dot) of the write. It identifies the zone that accepted the write.
+    /// The dot of the write. It identifies the zone that accepted the write.
     pub dot: Dot,
     /// The hybrid logical clock timestamp of the write.
     pub written_at: Hlc,

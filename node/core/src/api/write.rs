@@ -48,8 +48,8 @@ impl WriteIntent {
 }
 
 /// The record of a committed write that other zones apply: the content that it stored and the
-/// versions that it replaced. The write's id (dot) follows from its position in the sequence of
-/// these records.
+/// versions that it replaced. The write's dot follows from its position in the sequence of these
+/// records.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Effect {
     /// The key.

@@ -75,8 +75,8 @@ impl FeatureLevel {
     /// Shards report changed keys to client-side caches. Same level as `AGREED_TIME`.
     pub const CACHES: Self = Self::AGREED_TIME;
 
-    /// When an alter replaces a keyspace, its leases and the op ids (idempotency keys) of its
-    /// transactions are handed over to the new keyspace.
+    /// When an alter replaces a keyspace, its leases and the op ids of its transactions are handed
+    /// over to the new keyspace.
     pub const HANDOVER: Self = Self(11);
 
     /// The `Hello` messages between nodes carry the age of recent contacts with nodes that count as

@@ -9,8 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::zone_copies::RetainedReport;
 use crate::ids::{GroupId, KeyspaceId, ReplicaId};
 
-/// The progress of an alter (a change of the replication policy) that replaces a keyspace with a
-/// successor.
+/// The progress of an alter that replaces a keyspace with a successor.
 ///
 /// A change to the placement of groups creates a *successor*: a keyspace with its own groups, which
 /// receive all data by replication while the old groups continue to serve. The old groups are then
@@ -48,8 +47,8 @@ pub struct MirrorPromotion {
     pub point: Option<PromotionPoint>,
 }
 
-/// The generation (snapshot copy) at which a promoted mirror is frozen, with the zone's information
-/// about later writes in the old home zone.
+/// The generation at which a promoted mirror is frozen, with the zone's information about later
+/// writes in the old home zone.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PromotionPoint {
     /// The number of the frozen snapshot copy in the mirror's zone.

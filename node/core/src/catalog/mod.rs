@@ -83,10 +83,9 @@ pub struct Catalog {
     pub keyspaces: BTreeMap<KeyspaceId, Keyspace>,
     /// The id for the next new keyspace.
     pub next_keyspace: KeyspaceId,
-    /// The voters that the catalog's own Raft group (the control group) should have. All other
-    /// nodes are learners.
+    /// The voters that the control group should have. All other nodes are learners.
     pub control_voters: Vec<ReplicaId>,
-    /// The cluster's feature level, the version number that enables new formats.
+    /// The cluster's feature level.
     pub level: FeatureLevel,
     /// The state of membership changes and the placement of mirrors.
     pub members: MembershipChanges,
@@ -170,8 +169,7 @@ pub struct Keyspace {
 pub struct GroupRecord {
     /// The group.
     pub id: GroupId,
-    /// The id under which the group numbers its writes: its actor id in version vectors and write
-    /// ids (dots).
+    /// The id under which the group numbers its writes: its actor id in version vectors and dots.
     pub incarnation: Incarnation,
     /// The initial members of the group. Each of them starts with this list as its voters.
     pub initial_voters: Vec<ReplicaId>,

@@ -88,8 +88,7 @@ impl GrantScope {
         }
     }
 
-    /// Returns the lineage (the id that is kept across alters) of the keyspace to which the grant
-    /// applies, or `None` for `Everything`.
+    /// Returns the lineage of the keyspace to which the grant applies, or `None` for `Everything`.
     pub const fn lineage(&self) -> Option<KeyspaceId> {
         match self {
             Self::Everything => None,
@@ -164,8 +163,8 @@ impl Users {
         users.flat_map(|user| &user.roles).any(is_admin)
     }
 
-    /// Removes the grants on keyspaces for whose lineage (original id) `exists` returns `false`.
-    /// Returns whether any grant was removed.
+    /// Removes the grants on keyspaces for whose lineage `exists` returns `false`. Returns whether
+    /// any grant was removed.
     pub(crate) fn prune_grants(&mut self, exists: impl Fn(KeyspaceId) -> bool) -> bool {
         let mut changed = false;
         for grants in self.roles.values_mut() {

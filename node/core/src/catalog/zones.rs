@@ -1,8 +1,8 @@
-//! The catalog's state for zones other than their names: the witnesses (vote-only zones), the
-//! retirements (removals of permanently lost zones) in progress and the last assigned zone id.
+//! The catalog's state for zones other than their names: the witnesses, the retirements in progress
+//! and the last assigned zone id.
 //!
 //! Invariants:
-//! * a zone id is never reused, because write ids (dots) and contexts contain it;
+//! * a zone id is never reused, because dots and contexts contain it;
 //! * the groups of a retired zone stay on record until every other zone has fenced its late writes
 //!   and has then completed anti-entropy with all remaining zones. Until then, they all retain the
 //!   data that they kept for the retired zone (protocol rules 14 and 15).
@@ -15,9 +15,8 @@ use serde::{Deserialize, Serialize};
 use super::{Catalog, GroupRecord, Keyspace};
 use crate::ids::{GroupId, NodeId};
 
-/// The vote-only (witness) zones, the lost zones that are being removed, and the last assigned zone
-/// id. Stored from
-/// [`FeatureLevel::AGREED_TIME`](crate::catalog::feature_level::FeatureLevel::AGREED_TIME) on.
+/// The witness zones, the lost zones that are being removed, and the last assigned zone id. Stored
+/// from [`FeatureLevel::AGREED_TIME`](crate::catalog::feature_level::FeatureLevel::AGREED_TIME) on.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ZoneStates {
     /// The high-water mark of zone ids. No zone has ever had an id above the maximum of this value

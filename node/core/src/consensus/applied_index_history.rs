@@ -1,6 +1,6 @@
 //! Tracks how far a replica had applied its log a fixed time (the *window*) ago, to decide which op
-//! ids (idempotency keys) may be evicted. It uses the replica's monotonic clock, because the
-//! timestamps in the log come from the wall clocks of leaders.
+//! ids may be evicted. It uses the replica's monotonic clock, because the timestamps in the log
+//! come from the wall clocks of leaders.
 //!
 //! The history is volatile. After a restart no entry counts as old, so no op id is evicted by age
 //! for the length of the window.

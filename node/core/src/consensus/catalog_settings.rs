@@ -1,5 +1,5 @@
 //! Copies two settings from the cluster's metadata into the Raft log of a shard: the feature level
-//! (cluster-wide format version) and the keyspace's conflict policy.
+//! and the keyspace's conflict policy.
 
 use super::Group;
 use crate::catalog::conflict_policy::ConflictPolicy;

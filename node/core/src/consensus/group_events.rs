@@ -36,14 +36,13 @@ pub(crate) enum GroupEvent {
 pub(crate) struct AppliedCommand {
     /// The committed writes that were queued for replication to other zones, in order.
     pub(crate) effects: Vec<(Dot, Effect)>,
-    /// The remote writers (incarnations) whose replicated writes were rejected and must be
-    /// requested again.
+    /// The remote incarnations whose replicated writes were rejected and must be requested again.
     pub(crate) rewind: Vec<Incarnation>,
     /// The number of operations that carry the data of an anti-entropy round, or end one.
     pub(crate) anti_entropy_ops: usize,
     /// Leases that were granted or ended, in order.
     pub(crate) lease_changes: Vec<LeaseChange>,
-    /// The group's incarnation: the id under which it numbers its writes.
+    /// The group's incarnation.
     pub(crate) incarnation: Incarnation,
     /// The id under which the group numbered its writes before, if the command replaced it.
     pub(crate) previous_incarnation: Option<Incarnation>,

@@ -80,8 +80,7 @@ pub(crate) struct FinishedTurn {
     pub(crate) has_more_work: bool,
 }
 
-/// The inputs and outputs that all groups share during one turn (iteration) of the core's event
-/// loop.
+/// The inputs and outputs that all groups share during one turn of the core's event loop.
 pub(crate) struct TurnContext<'a, 'w> {
     pub(crate) now: Now,
     /// Whether a majority of the nodes has agreed on the wall-clock time.

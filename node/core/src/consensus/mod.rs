@@ -1,11 +1,10 @@
 //! One replica of a Raft group: the raft-rs node, its log, and the state machine that the log
 //! drives.
 //!
-//! Each turn (event loop iteration) of the core calls `begin_turn` on the group, which proposes the
-//! queued operations, processes Raft's `Ready`, applies the committed entries, and adds all
-//! resulting writes to the turn's storage batch. Once the batch is written, the core calls
-//! `finish_turn`, which releases messages, outcomes and reads. This module does not write to disk
-//! or send messages itself.
+//! Each turn of the core calls `begin_turn` on the group, which proposes the queued operations,
+//! processes Raft's `Ready`, applies the committed entries, and adds all resulting writes to the
+//! turn's storage batch. Once the batch is written, the core calls `finish_turn`, which releases
+//! messages, outcomes and reads. This module does not write to disk or send messages itself.
 //!
 //! Invariants:
 //! * the state machine has applied every entry up to `machine.applied()`, in order and exactly
@@ -197,9 +196,8 @@ pub(crate) struct Group {
     catalog_retry_ticks: usize,
     /// The randomly drawn election timeout, before `effective_timeout` adjusts it.
     timeout_ticks: usize,
-    /// Tracks which entries are old enough for their op ids (idempotency keys) to be evicted.
-    /// `min_retention` is used when there are too many op ids, and `max_retention` when op ids are
-    /// evicted by age.
+    /// Tracks which entries are old enough for their op ids to be evicted. `min_retention` is used
+    /// when there are too many op ids, and `max_retention` when op ids are evicted by age.
     pub(crate) min_retention: AppliedIndexHistory,
     pub(crate) max_retention: AppliedIndexHistory,
 }

@@ -3,7 +3,7 @@
 //!
 //! One write batch contains both the command's changes and the applied index. The batch is atomic,
 //! so a crash leaves nothing to replay: a lost entry was never acknowledged, and its index and dots
-//! (write ids) are reused. A put thus costs one disk write instead of two, and no log record.
+//! are reused. A put thus costs one disk write instead of two, and no log record.
 //!
 //! This is valid Raft, because the only voter commits an entry as soon as it has persisted it. An
 //! entry that is applied in the same batch is therefore committed whenever that batch exists. Once

@@ -9,7 +9,7 @@ use crate::shard::Shard;
 pub(crate) enum StateMachine {
     /// A shard of a keyspace.
     Data(Box<Shard>),
-    /// The cluster's metadata (the catalog).
+    /// The catalog.
     Control(Box<ControlState>),
     /// No state: the replica is a witness, which applies only membership changes.
     Witness { applied: u64 },

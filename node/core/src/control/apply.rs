@@ -1,4 +1,4 @@
-//! Applies each command in the control group's log to the catalog (the cluster metadata).
+//! Applies each command in the control group's log to the catalog.
 
 use super::replica_balancing::GroupMovePlan;
 use super::validation::ACK;

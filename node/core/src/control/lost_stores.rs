@@ -2,8 +2,7 @@
 //! back.
 //!
 //! A node that returns with a different disk gets a new *store generation*, and with it new replica
-//! ids. A group that lost data gets a new *incarnation*, which is the id under which it numbers its
-//! writes.
+//! ids. A group that lost data gets a new incarnation.
 
 use meridian_causal::Incarnation;
 
@@ -118,9 +117,8 @@ pub(super) fn recreate_lost_group(catalog: &mut Catalog, id: GroupId, revision: 
     }
 }
 
-/// Gives a group that runs on an outdated copy of its store a new incarnation (the id under which
-/// it numbers its writes). Has an effect only while the catalog has the incarnation `old`, so
-/// duplicates are ignored.
+/// Gives a group that runs on an outdated copy of its store a new incarnation. Has an effect only
+/// while the catalog has the incarnation `old`, so duplicates are ignored.
 ///
 /// In the home zone of a `snapshot` keyspace, writes acknowledged after the copy was made cannot be
 /// recovered, and the mirrors may be newer than the copy. Such a group therefore serves nothing

@@ -1,8 +1,5 @@
-//! Plans and records the moves of mirrors (read-only copies of `snapshot` keyspaces): off draining
-//! and dead nodes, and onto nodes that mirror fewer shards than others.
-//!
-//! A *cut* is a consistent snapshot that the home zone sends, and a *generation* is a mirror's
-//! numbered copy of one cut.
+//! Plans and records the moves of mirrors: off draining and dead nodes, and onto nodes that mirror
+//! fewer shards than others.
 //!
 //! ```text
 //! control group leader         mirror coordinator              target nodes
@@ -35,8 +32,7 @@ use crate::catalog::{Catalog, Keyspace, MirrorMoveStep};
 use crate::ids::{KeyspaceId, NodeId};
 use crate::limits::MIRRORS_MOVING_MAX;
 
-/// A plan to move a mirror (a zone's read-only copy of a `snapshot` keyspace) to other nodes. It
-/// lists one node for each shard.
+/// A plan to move a mirror to other nodes. It lists one node for each shard.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct MirrorMovePlan {
     pub(crate) keyspace: KeyspaceId,

@@ -1,5 +1,4 @@
-//! The state machine of the control group: the catalog (the cluster's zones, nodes, keyspaces and
-//! shard placement), and the commands that change it.
+//! The state machine of the control group: the catalog, and the commands that change it.
 //!
 //! The control group is one small Raft group that spans the zones. The data plane reads the catalog
 //! and never waits for this group. While the group has no quorum, the catalog cannot change, but
@@ -70,23 +69,21 @@ pub(crate) use replica_replacement::{ReplacementPlan, next_replacements};
 /// Format version of the control group's encoded commands.
 const FORMAT: u8 = 4;
 
-/// One entry in the log of the control group, the Raft group that stores the cluster metadata.
+/// One entry in the log of the control group.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct ControlCommand {
     pub(crate) waiter: ProposalWaiter,
     pub(crate) op: ControlOp,
 }
 
-/// A change to the catalog (the cluster metadata), or to users and roles. `format::control_op` has
-/// its layout in the log.
+/// A change to the catalog, or to users and roles. `format::control_op` has its layout in the log.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum ControlOp {
     /// Installs the initial catalog. Has no effect if the cluster already has a catalog.
     Bootstrap(Box<Catalog>),
     Keyspace {
         change: Box<KeyspaceChange>,
-        /// Random seed for the incarnations (ids under which groups number their writes) of any
-        /// groups that the change creates.
+        /// Random seed for the incarnations of any groups that the change creates.
         nonce: u64,
     },
     /// Records a data group's progress report, for example on a keyspace alter or a replica move.
@@ -111,20 +108,18 @@ pub(crate) enum ControlOp {
         /// Whether the store differs from the one that the cluster knew. If so, the node's store
         /// generation increases, which gives it new replica ids.
         wiped: bool,
-        /// Random seed for the incarnations (ids under which groups number their writes) of the
-        /// groups that have to be recreated.
+        /// Random seed for the incarnations of the groups that have to be recreated.
         nonce: u64,
     },
-    /// Gives a group whose store was rolled back a new incarnation (the id under which it numbers
-    /// its writes) in place of `old`, so that no write id is reused (protocol rule 5).
+    /// Gives a group whose store was rolled back a new incarnation in place of `old`, so that no
+    /// write id is reused (protocol rule 5).
     Reincarnate {
         group: GroupId,
         old: Incarnation,
-        /// Random seed for the group's new incarnation (the id under which it numbers its writes).
+        /// Random seed for the group's new incarnation.
         nonce: u64,
     },
-    /// Raises the cluster's feature level (the version number that enables new formats and
-    /// messages) to one that every node supports.
+    /// Raises the cluster's feature level to one that every node supports.
     RaiseFeatureLevel {
         level: FeatureLevel,
     },
@@ -137,16 +132,15 @@ pub(crate) enum ControlOp {
         expected: Vec<ReplicaId>,
         nodes: Vec<NodeId>,
     },
-    /// Moves a mirror (a zone's read-only copy of a `snapshot` keyspace) to other nodes, provided
-    /// that its placement has not changed since the move was planned.
+    /// Moves a mirror to other nodes, provided that its placement has not changed since the move
+    /// was planned.
     MoveMirror(MirrorMovePlan),
     /// Recreates a group whose replicas have all reported that they lost their data, provided that
     /// the catalog is still at the `revision` of those reports.
     RecreateGroup {
         group: GroupId,
         revision: u64,
-        /// Random seed for the recreated group's incarnation (the id under which it numbers its
-        /// writes).
+        /// Random seed for the recreated group's incarnation.
         nonce: u64,
     },
     /// Gives a fully restored keyspace its name, or deletes it if the restore is aborted.

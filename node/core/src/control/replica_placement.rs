@@ -162,8 +162,8 @@ fn zone_replicas(catalog: &Catalog, shard: ShardId, zone: ZoneId) -> Vec<Replica
     rotated.chain(&dead).take(count).copied().collect()
 }
 
-/// Derives a new incarnation (the id under which a group numbers its writes) by hashing the
-/// proposer's random `nonce`. The result differs from every incarnation in the catalog.
+/// Derives a new incarnation by hashing the proposer's random `nonce`. The result differs from
+/// every incarnation in the catalog.
 pub(super) fn new_incarnation(catalog: &Catalog, group: GroupId, nonce: u64) -> Incarnation {
     let is_taken = |candidate: Incarnation| {
         let groups = catalog

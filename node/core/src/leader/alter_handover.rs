@@ -1,5 +1,5 @@
-//! Copies leases, transaction op ids (idempotency keys) and the results of writes to the groups that
-//! replace the old ones during a keyspace alter. Replication does not carry these records.
+//! Copies leases, transaction op ids and the results of writes to the groups that replace the old
+//! ones during a keyspace alter. Replication does not carry these records.
 //!
 //! The leader of each new group polls the old groups for pages of this *handover*, and proposes the
 //! pages that they return. The position reached in each old group is stored in the shard, so a new
@@ -56,8 +56,7 @@ struct OldGroupPoll {
     /// The position in the old group's records at which the last proposed page starts, and until
     /// when to wait for that page to be applied.
     proposed_page: Option<(HandoverPageCursor, u64)>,
-    /// Whether the last page received included the old group's newest transaction op ids
-    /// (idempotency keys).
+    /// Whether the last page received included the old group's newest transaction op ids.
     is_caught_up: bool,
     /// The number of consecutive requests that have failed.
     failures: u32,
@@ -105,7 +104,7 @@ impl HandoverPolls {
     }
 
     /// Returns whether the last page from the old group `source` included its newest transaction op
-    /// ids (idempotency keys).
+    /// ids.
     fn is_caught_up(&self, source: GroupId) -> bool {
         let poll = self.sources.get(&source);
         poll.is_some_and(|poll| poll.is_caught_up)

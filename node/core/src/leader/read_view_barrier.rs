@@ -21,12 +21,12 @@ use crate::consensus::AppliedOpOutcome;
 use crate::ids::RequestId;
 use crate::time::Now;
 
-/// Delays a group's responses while views (point-in-time read snapshots of several shards) are
-/// being opened. Each such view has one *hold* on the group.
+/// Delays a group's responses while views are being opened. Each such view has one *hold* on the
+/// group.
 #[derive(Debug, Default)]
 pub(crate) struct ReadViewBarrier {
-    /// One hold for each read snapshot (view) that is delaying responses, numbered in the order in
-    /// which they began.
+    /// One hold for each view that is delaying responses, numbered in the order in which they
+    /// began.
     holds: BTreeMap<u64, ViewHold>,
     newest_hold: u64,
     delayed: VecDeque<HeldResponses>,
@@ -81,8 +81,8 @@ impl ReadViewBarrier {
             .map_or(u64::MAX, |oldest| oldest.index)
     }
 
-    /// Returns the read snapshots (views) that began to hold back responses before `view` did.
-    /// Empty unless they still delay write outcomes from before `view` began.
+    /// Returns the views that began to hold back responses before `view` did. Empty unless they
+    /// still delay write outcomes from before `view` began.
     pub(crate) fn views_ahead_of(&self, view: u64) -> Vec<u64> {
         let own = self.hold_number(view);
         let is_in_view = |entry: &HeldResponses| {
@@ -121,8 +121,8 @@ impl ReadViewBarrier {
         self.holds.retain(|_, hold| hold.view != view);
     }
 
-    /// Stops holding back responses for the read snapshots (views) that have taken too long to
-    /// open. Returns the ids of those views, which are now invalid.
+    /// Stops holding back responses for the views that have taken too long to open. Returns the ids
+    /// of those views, which are now invalid.
     pub(crate) fn expire_holds(&mut self, now: Now) -> Vec<u64> {
         let expired = self
             .holds
@@ -135,9 +135,9 @@ impl ReadViewBarrier {
         expired
     }
 
-    /// Stops holding back responses for any read snapshot (view), because this replica is no longer
-    /// the leader. The delayed responses may be sent, since all of them are committed. The affected
-    /// views are rejected when they are confirmed.
+    /// Stops holding back responses for any view, because this replica is no longer the leader. The
+    /// delayed responses may be sent, since all of them are committed. The affected views are
+    /// rejected when they are confirmed.
     pub(super) fn without_holds(mut self) -> Self {
         self.holds.clear();
         self

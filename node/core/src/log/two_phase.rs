@@ -26,7 +26,7 @@ use crate::store::txn_records::TransactionIntent;
 /// A transaction in one shard.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct TransactOp {
-    /// The idempotency key, which makes retries take effect only once.
+    /// The op id, which makes retries take effect only once.
     pub op_id: OpId,
     /// The transaction's comparisons and actions.
     pub part: TransactionPart,
@@ -39,7 +39,7 @@ pub struct TransactOp {
 pub struct PrepareOp {
     /// The id of this attempt of the transaction.
     pub id: TransactionId,
-    /// The transaction's idempotency key, which is the same in all its attempts.
+    /// The transaction's op id, which is the same in all its attempts.
     pub op_id: OpId,
     /// The shard that decides whether the transaction commits.
     pub anchor: ShardId,
@@ -55,13 +55,13 @@ pub struct PrepareOp {
     pub waiter: ProposalWaiter,
 }
 
-/// The commit point of a transaction over several shards. The anchor shard (the one that decides)
-/// validates and executes its own part, and the result decides the transaction.
+/// The commit point of a transaction over several shards. The anchor shard validates and executes
+/// its own part, and the result decides the transaction.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct DecideOp {
     /// The id of this attempt of the transaction.
     pub id: TransactionId,
-    /// The transaction's idempotency key, which is the same in all its attempts.
+    /// The transaction's op id, which is the same in all its attempts.
     pub op_id: OpId,
     /// The deciding shard's own comparisons and actions.
     pub part: TransactionPart,
@@ -96,8 +96,7 @@ const FIXED_BYTES: usize = 64;
 const ACTION_BYTES: usize = 32;
 const KEY_COMPARISON_BYTES: usize = 16;
 
-/// Bytes that size estimates allow for a dot (the id of one write), or for one entry of a version
-/// vector.
+/// Bytes that size estimates allow for a dot, or for one entry of a version vector.
 const DOT_BYTES: usize = 20;
 
 fn context_bytes(context: &CausalContext) -> usize {

@@ -63,8 +63,7 @@ const NO_STORE: u128 = 0;
 /// not registered in the catalog.
 pub(super) const HELLO_INTERVAL_MS: u64 = 500;
 
-/// The parts of the core that a node needs to exchange hellos (messages that announce its store id)
-/// with other nodes.
+/// The parts of the core that a node needs to exchange hellos with other nodes.
 pub(crate) struct BootstrapContext<'a> {
     pub(crate) config: &'a CoreConfig,
     pub(crate) catalog: &'a Catalog,
@@ -97,8 +96,7 @@ pub(crate) struct StoreBootstrap {
     forward_due_ns: u64,
     /// The first store id received from each node.
     first_store_ids: BTreeMap<NodeId, u128>,
-    /// The latest hello (store id announcement) from each node, from which the control group's
-    /// leader registers stores.
+    /// The latest hello from each node, from which the control group's leader registers stores.
     latest_hellos: BTreeMap<NodeId, PeerHello>,
     pub(super) progress: StoreProgressCounter,
     /// Records to persist in the next write batch. `held_responses` are sent only once these are
@@ -124,9 +122,8 @@ pub(crate) struct UnregisteredStore {
 struct PeerHello {
     store: u128,
     state: BootstrapState,
-    /// The peer's store generation (a number that increases with each wipe of its disk) in the
-    /// catalog when this message was received. This record is outdated once that generation
-    /// changes.
+    /// The peer's store generation in the catalog when this message was received. This record is
+    /// outdated once that generation changes.
     generation: StoreGeneration,
     /// The highest counters of durable writes that the peer has reported for this store. They are
     /// used to detect a rollback.
@@ -249,8 +246,8 @@ impl StoreBootstrap {
         ));
     }
 
-    /// Sends a hello (a message that announces this node's store id) to every other node, if one is
-    /// due. Returns `true` if the peers' reachability was also checked.
+    /// Sends a hello to every other node, if one is due. Returns `true` if the peers' reachability
+    /// was also checked.
     pub(crate) fn tick(&mut self, now: Now, ctx: &mut BootstrapContext<'_>) -> bool {
         self.try_become_initial_member(ctx);
         self.pending_writes.extend(self.progress.tick(now));
@@ -291,8 +288,7 @@ impl StoreBootstrap {
         has_checked
     }
 
-    /// Handles a hello (a message that announces the sender's store id), or a response to one, from
-    /// another node.
+    /// Handles a hello, or a response to one, from another node.
     ///
     /// If this node is a member and the message is a response about its store, returns the peer's
     /// report on that store, and the highest counter of durable writes that the peer received from
@@ -506,7 +502,7 @@ impl StoreBootstrap {
 
     /// Returns the stores that nodes have announced and that the control group's leader should
     /// register in the catalog. Each entry includes whether the node was wiped, and the node's
-    /// store generation (which counts its wipes) at the time of the announcement.
+    /// store generation at the time of the announcement.
     pub(crate) fn unregistered_stores(
         &self,
         config: &CoreConfig,

@@ -1,5 +1,5 @@
 //! Opens and closes the Raft groups on this core, so that they match the replica placement in the
-//! catalog (the cluster's metadata).
+//! catalog.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -287,7 +287,7 @@ impl Core {
 
 impl Membership {
     /// Reports, once per start, how the nodes and zones in the cluster configuration file differ
-    /// from those in the catalog (the stored cluster metadata).
+    /// from those in the catalog.
     pub(crate) fn report_seed_differences(
         &mut self,
         node: &NodeContext,
@@ -393,9 +393,8 @@ impl NodeContext {
         }
     }
 
-    /// Raises this core's record of the highest timestamp in any op id (a write's idempotency key)
-    /// to the highest one in the group's shard. Called when a group is opened or has applied
-    /// entries.
+    /// Raises this core's record of the highest timestamp in any op id to the highest one in the
+    /// group's shard. Called when a group is opened or has applied entries.
     pub(crate) fn record_op_id_stamps(&mut self, group: &Group) {
         if let Some(shard) = group.shard() {
             let seen_ms = &mut self.clock_state.stamp_ms;

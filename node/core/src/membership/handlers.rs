@@ -146,8 +146,7 @@ impl Core {
         self.tracker.respond(routed.origin, Ok(response));
     }
 
-    /// Handles an operator's request to finish a rolling upgrade by raising the feature level (the
-    /// cluster-wide format version).
+    /// Handles an operator's request to finish a rolling upgrade by raising the feature level.
     pub(crate) fn finish_upgrade(&mut self, routed: &RoutedRequest) {
         let level = self.node.config.announcement.level;
         match self.members.level_raise_error(&self.node, level) {

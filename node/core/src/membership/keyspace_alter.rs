@@ -81,8 +81,8 @@ impl Core {
 }
 
 impl Membership {
-    /// Returns the sealing rounds (attempts of keyspace alters to stop writes and switch to the new
-    /// groups) that have timed out and should be abandoned. Called on the control group's leader.
+    /// Returns the sealing rounds that have timed out and should be abandoned. Called on the
+    /// control group's leader.
     pub(crate) fn overdue_sealing_rounds(&mut self, node: &NodeContext) -> Vec<(KeyspaceId, u64)> {
         let rounds = node.catalog.keyspaces.values().filter_map(|keyspace| {
             let round = keyspace.alter.as_ref()?.sealing;

@@ -12,12 +12,12 @@ use std::collections::BTreeMap;
 use crate::ids::NodeId;
 use crate::time::{MS, Now};
 
-/// How long after the last heartbeat (hello) or response from a node that contact still counts as
-/// recent, in milliseconds.
+/// How long after the last heartbeat or response from a node that contact still counts as recent,
+/// in milliseconds.
 pub(super) const RECENT_MS: u64 = 5_000;
 
 /// Minimum age of a peer's last contact with a node when the peer first reports that node as
-/// unreachable. By then, two rounds of heartbeats (hellos) have had no response.
+/// unreachable. By then, two rounds of heartbeats have had no response.
 const NEWLY_UNREACHABLE_MS: u64 = 2_000;
 
 /// The nodes that a peer reports as unreachable, each with the monotonic time of the peer's last
@@ -28,7 +28,7 @@ type UnreachableReport = BTreeMap<NodeId, Option<u64>>;
 /// reports as unreachable. Only core 0 (the node's first event loop) fills it.
 #[derive(Debug, Default)]
 pub(crate) struct ContactTracker {
-    /// Monotonic time of the last heartbeat (hello) or heartbeat response from each node.
+    /// Monotonic time of the last heartbeat or heartbeat response from each node.
     direct: BTreeMap<NodeId, u64>,
     reports: BTreeMap<NodeId, UnreachableReport>,
 }
@@ -38,7 +38,7 @@ const fn age_ms(now: Now, contact_ns: u64) -> u64 {
 }
 
 impl ContactTracker {
-    /// Records that a heartbeat (hello) or a response to one has just arrived from `node`.
+    /// Records that a heartbeat or a response to one has just arrived from `node`.
     pub(super) fn record(&mut self, now: Now, node: NodeId) {
         self.direct.insert(node, now.mono_ns);
     }

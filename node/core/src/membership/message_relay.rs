@@ -42,8 +42,8 @@ use crate::node_context::NodeContext;
 use crate::time::Now;
 use crate::tracker::RequestTracker;
 
-/// Returns whether every node supports relayed messages, so that heartbeats (hellos) may list the
-/// nodes that their sender cannot reach.
+/// Returns whether every node supports relayed messages, so that heartbeats may list the nodes that
+/// their sender cannot reach.
 pub(super) fn is_supported(catalog: &Catalog) -> bool {
     catalog.level >= FeatureLevel::AGREED_TIME
 }
@@ -119,7 +119,7 @@ impl Membership {
     /// node that was down responds.
     ///
     /// The feature level is not checked, because this node's catalog may be outdated. If peers list
-    /// their unreachable nodes in their heartbeats (hellos), all nodes support relaying.
+    /// their unreachable nodes in their heartbeats, all nodes support relaying.
     pub(crate) fn update_peer_routes(
         &mut self,
         node: &mut NodeContext,

@@ -66,9 +66,9 @@ impl LinkState {
 #[derive(Debug, Default)]
 pub(crate) struct Reachability {
     links: BTreeMap<NodeId, LinkState>,
-    /// The peers that have responded to a heartbeat (hello) since the last reachability check.
+    /// The peers that have responded to a heartbeat since the last reachability check.
     responded: BTreeSet<NodeId>,
-    /// The nodes that each peer cannot reach, according to its latest heartbeat (hello).
+    /// The nodes that each peer cannot reach, according to its latest heartbeat.
     peer_reports: BTreeMap<NodeId, BTreeSet<NodeId>>,
     check_due_ns: u64,
     /// The time since which each unreachable peer has been unreachable.
@@ -79,7 +79,7 @@ pub(crate) struct Reachability {
 }
 
 impl Reachability {
-    /// Records that `node` has responded to a heartbeat (hello) from this node.
+    /// Records that `node` has responded to a heartbeat from this node.
     pub(super) fn record_response(&mut self, node: NodeId) {
         self.responded.insert(node);
     }
@@ -98,8 +98,8 @@ impl Reachability {
         self.relayed_until_ns.contains_key(&node)
     }
 
-    /// Records the nodes that `node` reports as unreachable. `None` means that its heartbeat
-    /// (hello) had no such list.
+    /// Records the nodes that `node` reports as unreachable. `None` means that its heartbeat had no
+    /// such list.
     pub(super) fn record_report(&mut self, node: NodeId, unreachable: Option<Vec<NodeId>>) {
         match unreachable {
             Some(unreachable) => self
@@ -112,8 +112,8 @@ impl Reachability {
     /// Runs a reachability check if one is due, and returns whether it ran. `peers` must contain
     /// all other nodes.
     ///
-    /// Call this only immediately before sending a round of heartbeats (hellos). A core that was
-    /// paused has sent no hellos, and must not count the missing responses against its peers.
+    /// Call this only immediately before sending a round of heartbeats. A core that was paused has
+    /// sent no hellos, and must not count the missing responses against its peers.
     pub(super) fn check_if_due(&mut self, now: Now, peers: &[NodeId]) -> bool {
         if now.mono_ns < self.check_due_ns {
             return false;

@@ -89,8 +89,8 @@ impl Core {
 }
 
 impl Membership {
-    /// Rejects a request that needs a higher feature level (cluster-wide format version) than the
-    /// cluster has, because some node may not support it yet.
+    /// Rejects a request that needs a higher feature level than the cluster has, because some node
+    /// may not support it yet.
     pub(crate) fn check_feature_level(
         &self,
         node: &NodeContext,

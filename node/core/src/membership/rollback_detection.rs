@@ -7,9 +7,9 @@
 //! store's counter was lower than that at its latest start, the store has been rolled back.
 //!
 //! Every group whose only voter is on this node then enters quarantine (`replication::quarantine`)
-//! and continues under a new incarnation (the id under which it numbers its writes), because it has
-//! no record of anything that it did after the copy was made. Other zones could detect the rollback
-//! from the group's writes, but not from its leases.
+//! and continues under a new incarnation, because it has no record of anything that it did after
+//! the copy was made. Other zones could detect the rollback from the group's writes, but not from
+//! its leases.
 //!
 //! A rollback goes undetected if no running peer received the lost progress: that is, progress from
 //! the last second or two, or from before all other nodes restarted. A store that the cluster has

@@ -41,12 +41,12 @@ use crate::tracker::RequestTracker;
 /// its store before it serves clients.
 const CHECK_INTERVAL_MS: u64 = 100;
 
-/// Interval between rounds of heartbeats (hellos) while the node is serving. A peer that does not
-/// respond becomes unreachable (`reachability`).
+/// Interval between rounds of heartbeats while the node is serving. A peer that does not respond
+/// becomes unreachable (`reachability`).
 const RECHECK_INTERVAL_MS: u64 = 1_000;
 
 /// Whether this node's store is the one that a peer's catalog lists for the node, according to the
-/// peer's response to a heartbeat (hello).
+/// peer's response to a heartbeat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum StoreRegistration {
     /// The store is registered in the peer's catalog.
@@ -80,8 +80,8 @@ pub(super) fn store_registration(
     }
 }
 
-/// Returns the interval until the next round of heartbeats (hellos), or `None` if the node sends no
-/// more because its store was rejected.
+/// Returns the interval until the next round of heartbeats, or `None` if the node sends no more
+/// because its store was rejected.
 pub(super) const fn hello_interval_ms(validity: StoreValidity, is_registered: bool) -> Option<u64> {
     match validity {
         StoreValidity::Checking => Some(CHECK_INTERVAL_MS),
@@ -150,8 +150,8 @@ impl Membership {
         }
     }
 
-    /// Calls `action` with the state and context of the heartbeat (hello) protocol. Returns `None`
-    /// on every core except core 0, which alone runs that protocol.
+    /// Calls `action` with the state and context of the heartbeat protocol. Returns `None` on every
+    /// core except core 0, which alone runs that protocol.
     fn with_bootstrap<T>(
         &mut self,
         node: &NodeContext,
@@ -173,8 +173,8 @@ impl Membership {
         Some(action(bootstrap, &mut ctx))
     }
 
-    /// Sends heartbeats (hellos) if they are due, and updates the peer routes and the failure
-    /// detector after each reachability check.
+    /// Sends heartbeats if they are due, and updates the peer routes and the failure detector after
+    /// each reachability check.
     pub(crate) fn tick_bootstrap(&mut self, node: &mut NodeContext, tracker: &mut RequestTracker) {
         let has_checked = self.with_bootstrap(node, &mut *tracker, |bootstrap, ctx| {
             bootstrap.tick(node.now, ctx)
@@ -187,7 +187,7 @@ impl Membership {
         }
     }
 
-    /// Handles a hello (the periodic heartbeat between nodes) or a response to one.
+    /// Handles a hello or a response to one.
     ///
     /// For a response about this node's store, returns whether the peer has the store registered,
     /// and the highest progress counter that the peer received from earlier starts of this node.
@@ -213,7 +213,7 @@ impl Membership {
     }
 
     /// Records that this node has just received a message from `from`. If the message is a
-    /// heartbeat (hello), also records which nodes its sender cannot reach.
+    /// heartbeat, also records which nodes its sender cannot reach.
     fn record_contact(&mut self, node: &NodeContext, from: NodeId, message: &AdmissionMessage) {
         if !node.catalog.nodes.contains_key(&from) {
             return;

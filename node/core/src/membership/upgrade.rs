@@ -1,6 +1,5 @@
-//! Decides when to raise the cluster's feature level (the version number that enables new formats
-//! and messages), based on which nodes are connected, which levels they support, and how long all
-//! of them have been upgraded.
+//! Decides when to raise the cluster's feature level, based on which nodes are connected, which
+//! levels they support, and how long all of them have been upgraded.
 //!
 //! This state is neither durable nor replicated. The control group's leader relies on the version
 //! announcements from its own links, and only the log entry that it proposes takes effect.
@@ -186,8 +185,7 @@ impl Membership {
 }
 
 impl NodeContext {
-    /// Rejects a catalog whose feature level (cluster-wide format version) is higher than this node
-    /// supports.
+    /// Rejects a catalog whose feature level is higher than this node supports.
     pub(crate) fn check_catalog_level(&self, catalog: &Catalog) -> Result<(), Error> {
         let supported = self.config.announcement.level;
         if catalog.level <= supported {

@@ -4,9 +4,8 @@
 //! of its shard, and drops the data that it retained for the lost zone. `control::zone_retirement` defines
 //! the order of the stages, and `shard::zone_fencing` applies the log entries.
 //!
-//! The group runs anti-entropy rather than requesting effects (individual replicated writes),
-//! because an interrupted anti-entropy round with the lost zone leaves versions and contexts that
-//! no effect carries.
+//! The group runs anti-entropy rather than requesting effects, because an interrupted anti-entropy
+//! round with the lost zone leaves versions and contexts that no effect carries.
 //!
 //! Invariant: an anti-entropy round counts only if it started after all zones had fenced, because
 //! only then is the peer's set of writes from the lost zone final.
@@ -23,8 +22,7 @@ use crate::log::command::{Op, ZoneFenceStage};
 use crate::replication::{ReplicationContext, Replicator};
 use crate::shard::Shard;
 
-/// Returns whether this replica may have work to do for the retirement (permanent removal) of a
-/// lost zone.
+/// Returns whether this replica may have work to do for the retirement of a lost zone.
 ///
 /// It must be a leader that has committed an entry in its term and is not quarantined. Also, either
 /// a zone is being retired, or the shard has fenced one (rejects its writes).
@@ -35,7 +33,7 @@ pub(crate) fn has_retirement_work(group: &Group, catalog: &Catalog) -> bool {
         && (!catalog.zone_states.retiring.is_empty() || group.shard().is_some_and(has_fenced))
 }
 
-/// Takes the group's next step in the retirement (permanent removal) of each lost zone.
+/// Takes the group's next step in the retirement of each lost zone.
 pub(crate) fn advance_retirements(
     replication: &mut Replicator,
     proposer: &mut Proposer<'_>,
@@ -143,8 +141,8 @@ fn reconcile_with_survivors(
     }
 }
 
-/// If this group has completed the current stage of retiring (permanently removing) a lost zone,
-/// returns the corresponding report to the control group's leader.
+/// If this group has completed the current stage of retiring a lost zone, returns the corresponding
+/// report to the control group's leader.
 pub(super) fn retire_stage_report(group: &Group, catalog: &Catalog) -> Option<GroupReport> {
     let meta = group
         .shard()

@@ -45,8 +45,8 @@ fn unreachable_zone_error(
     }
 }
 
-/// Tracks which groups have completed each stage of retiring (permanently removing) a lost zone. A
-/// stage is identified by the lost zone and the catalog revision at which the stage started.
+/// Tracks which groups have completed each stage of retiring a lost zone. A stage is identified by
+/// the lost zone and the catalog revision at which the stage started.
 #[derive(Debug, Default)]
 pub(super) struct ZoneRetirementProgress {
     groups: BTreeMap<(ZoneId, u64), BTreeSet<GroupId>>,
@@ -147,8 +147,8 @@ impl Membership {
         ))
     }
 
-    /// Records that `group` has completed a stage of retiring (permanently removing) the zone
-    /// `lost`. Returns whether all affected groups in the zone of `group` have completed it.
+    /// Records that `group` has completed a stage of retiring the zone `lost`. Returns whether all
+    /// affected groups in the zone of `group` have completed it.
     pub(crate) fn record_retire_report(
         &mut self,
         catalog: &Catalog,

@@ -1,9 +1,9 @@
 //! Coordinates a keyspace's mirror within one zone.
 //!
-//! One node, the *coordinator*, polls the home zone for cuts (consistent snapshots). It sends the
-//! zone's nodes an *order* to receive a cut under a generation number, and, when all shards have
-//! that generation, advances the *pointer*: the stored record that names the generation that the
-//! zone serves. The other nodes poll the coordinator for the pointer and store a copy.
+//! One node, the *coordinator*, polls the home zone for cuts. It sends the zone's nodes an *order*
+//! to receive a cut under a generation number, and, when all shards have that generation, advances
+//! the *pointer*: the stored record that names the generation that the zone serves. The other nodes
+//! poll the coordinator for the pointer and store a copy.
 //!
 //! The coordinator is the node with the first shard's primary replica, so there is no election. The
 //! node with that shard's standby coordinates while it considers the primary down. Both may
@@ -110,8 +110,8 @@ impl MirrorCoordinator {
     }
 
     /// Returns whether an unresponsive node is being bypassed because its shard is moving to
-    /// another node. When the bypassed node returns, it may have snapshots (cuts) that no other
-    /// node knows about.
+    /// another node. When the bypassed node returns, it may have cuts that no other node knows
+    /// about.
     fn is_bypassing_node(&self) -> bool {
         let mut unresponsive = self.replicas.unresponsive_primaries();
         unresponsive.any(|shard| self.relocation.shard_report(shard).is_some())
@@ -223,10 +223,9 @@ impl MirrorCoordinator {
         self.order.as_ref().map(|order| order.generation)
     }
 
-    /// Decides whether the shards should start receiving a snapshot (cut) that the home zone has
-    /// offered, and if so makes it the active order. The offer is ignored until every shard has
-    /// reported, while another cut is in progress, or if the cut is unusable or not newer than the
-    /// current one.
+    /// Decides whether the shards should start receiving a cut that the home zone has offered, and
+    /// if so makes it the active order. The offer is ignored until every shard has reported, while
+    /// another cut is in progress, or if the cut is unusable or not newer than the current one.
     pub(super) fn consider_cut(&mut self, cut: Cut, fresh_ns: u64, shards: u16) {
         let current_ms = self
             .pointer
@@ -287,8 +286,8 @@ impl MirrorCoordinator {
 
 impl Mirrors {
     /// Returns the next poll for a mirrored keyspace, if one is due. The coordinating node polls
-    /// the home zone for a new snapshot (cut), and the other nodes poll the coordinator to learn
-    /// which snapshot to serve.
+    /// the home zone for a new cut, and the other nodes poll the coordinator to learn which cut to
+    /// serve.
     pub(super) fn poll_upstream(
         &mut self,
         node: &NodeContext,
@@ -336,7 +335,7 @@ impl Mirrors {
         Some(InternalCall::new(to?, request, wait))
     }
 
-    /// Handles the home zone's response to a poll, which may offer a new snapshot (cut).
+    /// Handles the home zone's response to a poll, which may offer a new cut.
     pub(super) fn on_cut_offer(
         &mut self,
         node: &NodeContext,

@@ -1,5 +1,5 @@
-//! Checks that a snapshot (cut) that a client requested with `kv mirror now` is served by every
-//! node of the mirror zones, before the client gets its response.
+//! Checks that a cut that a client requested with `kv mirror now` is served by every node of the
+//! mirror zones, before the client gets its response.
 //!
 //! A zone counts as serving a cut as soon as its coordinator does, but its other nodes switch only
 //! when they next poll the coordinator. After the response, the client may read from any of those
@@ -22,20 +22,20 @@ use crate::node_context::NodeContext;
 use crate::tracker::wait_reason::{InternalWait, MirrorCall};
 use crate::tracker::{CallTarget, InternalCall, RequestTracker};
 
-/// Timeout for a node to report which snapshot (cut) it serves, in milliseconds. After that, the
-/// request is sent again.
+/// Timeout for a node to report which cut it serves, in milliseconds. After that, the request is
+/// sent again.
 const RESPONSE_TIMEOUT_MS: u64 = 500;
 
-/// Tracks which snapshot (cut) each node of the mirror zones has reported that it serves.
+/// Tracks which cut each node of the mirror zones has reported that it serves.
 #[derive(Default)]
 pub(super) struct ServedCutTracker {
-    /// For each node, the timestamp of the newest snapshot (cut) that it serves.
+    /// For each node, the timestamp of the newest cut that it serves.
     served_ms: BTreeMap<NodeId, u64>,
     in_flight: BTreeSet<NodeId>,
 }
 
 impl ServedCutTracker {
-    /// Returns whether all `nodes` serve the snapshot (cut) with timestamp `cut_ms` or a later one.
+    /// Returns whether all `nodes` serve the cut with timestamp `cut_ms` or a later one.
     pub(super) fn all_serve(&self, nodes: &[NodeId], cut_ms: u64) -> bool {
         nodes.iter().all(|node| self.serves(*node, cut_ms))
     }
@@ -55,9 +55,9 @@ pub(super) fn nodes_in_zones(catalog: &Catalog, zones: &[ZoneId]) -> Vec<NodeId>
 }
 
 impl Mirrors {
-    /// Returns the calls that ask the nodes of the mirror zones which snapshot (cut) they serve.
-    /// Skips nodes that have a call in flight, or are known to serve the cut that a `kv mirror now`
-    /// request waits for.
+    /// Returns the calls that ask the nodes of the mirror zones which cut they serve. Skips nodes
+    /// that have a call in flight, or are known to serve the cut that a `kv mirror now` request
+    /// waits for.
     pub(super) fn poll_mirror_nodes(
         &mut self,
         node: &NodeContext,
@@ -94,7 +94,7 @@ impl Mirrors {
         behind.into_iter().map(call).collect()
     }
 
-    /// Handles a node's report of which snapshot (cut) it serves, or its failure to respond.
+    /// Handles a node's report of which cut it serves, or its failure to respond.
     pub(super) fn on_node_cut_report(
         &mut self,
         node: &NodeContext,
@@ -119,7 +119,7 @@ impl Mirrors {
         self.respond_to_cut_waiters(node, tracker, keyspace, &zones);
     }
 
-    /// Responds to another node's request to know which snapshot (cut) this node's mirror serves.
+    /// Responds to another node's request to know which cut this node's mirror serves.
     pub(crate) fn report_current_cut(
         &self,
         node: &NodeContext,

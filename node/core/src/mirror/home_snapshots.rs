@@ -33,19 +33,19 @@ use crate::time::{MS, Now};
 use crate::tracker::wait_reason::{InternalWait, MirrorCall, WaitReason};
 use crate::tracker::{CallTarget, InternalCall, RequestTracker, RoutedRequest};
 
-/// Timeout for taking a snapshot (cut) of a keyspace, in milliseconds. It covers every attempt to
-/// open the read-only view that holds the snapshot, plus a margin.
+/// Timeout for taking a cut of a keyspace, in milliseconds. It covers every attempt to open the
+/// read-only view that holds the cut, plus a margin.
 const OPEN_TIMEOUT_MS: u64 = 5_000;
 
-/// Delay before retrying after a snapshot (cut) could not be taken, in milliseconds.
+/// Delay before retrying after a cut could not be taken, in milliseconds.
 const RETRY_MS: u64 = 100;
 
-/// How long a snapshot (cut) stays open after it was taken although a newer one exists, in
-/// milliseconds. A zone that was offered the cut may not yet have reported that it is receiving it.
+/// How long a cut stays open after it was taken although a newer one exists, in milliseconds. A
+/// zone that was offered the cut may not yet have reported that it is receiving it.
 const SUPERSEDED_GRACE_MS: u64 = 500;
 
-/// The home zone's mirroring state for one keyspace: its open snapshots (cuts), the last report
-/// from each mirror zone, and the requests that wait for a new snapshot.
+/// The home zone's mirroring state for one keyspace: its open cuts, the last report from each
+/// mirror zone, and the requests that wait for a new cut.
 #[derive(Default)]
 pub(super) struct KeyspaceCuts {
     due_ns: u64,
@@ -69,12 +69,12 @@ struct ReceivedZoneReport {
     at_ns: u64,
 }
 
-/// A request (`kv mirror now`) that waits until every node of the mirror zones serves a snapshot
-/// (cut) that began after the request arrived.
+/// A request (`kv mirror now`) that waits until every node of the mirror zones serves a cut that
+/// began after the request arrived.
 pub(super) struct CutWaiter {
     ticket: RequestId,
     at_ns: u64,
-    /// The timestamp of the snapshot (cut) that the request waits for, once it has been taken.
+    /// The timestamp of the cut that the request waits for, once it has been taken.
     cut_ms: Option<u64>,
 }
 
@@ -96,9 +96,9 @@ impl KeyspaceCuts {
         !self.is_opening && self.has_active_mirror(now) && (due || (requested && !due_soon))
     }
 
-    /// Returns the timestamp of the newest snapshot (cut) that a `kv mirror now` request waits for
-    /// and that the coordinators of all `zones` already serve. Only the other nodes of those zones
-    /// remain to be checked.
+    /// Returns the timestamp of the newest cut that a `kv mirror now` request waits for and that
+    /// the coordinators of all `zones` already serve. Only the other nodes of those zones remain to
+    /// be checked.
     pub(super) fn awaited_cut_ms(&self, zones: &[ZoneId]) -> Option<u64> {
         let taken = self.waiters.iter().filter_map(|waiter| waiter.cut_ms);
         taken
@@ -114,10 +114,10 @@ impl KeyspaceCuts {
         zones.iter().all(serves)
     }
 
-    /// Removes the snapshots (cuts) that are no longer needed, and returns the views that hold them
-    /// so that the caller can close them. A cut is not needed if no zone is known to be receiving
-    /// it, and it is either served by all `zones` or has been unused for too long. A superseded cut
-    /// has a shorter timeout.
+    /// Removes the cuts that are no longer needed, and returns the views that hold them so that the
+    /// caller can close them. A cut is not needed if no zone is known to be receiving it, and it is
+    /// either served by all `zones` or has been unused for too long. A superseded cut has a shorter
+    /// timeout.
     fn take_idle(&mut self, node: &NodeContext, zones: &[ZoneId]) -> Vec<ViewHandle> {
         let now = node.now;
         let newest = self.open.back().map_or(0, |open| open.cut.time_ms);
@@ -146,8 +146,8 @@ impl KeyspaceCuts {
         idle
     }
 
-    /// Returns whether any zone has recently reported that it is receiving the snapshot (cut) with
-    /// the id `view`.
+    /// Returns whether any zone has recently reported that it is receiving the cut with the id
+    /// `view`.
     fn is_being_received(&self, now: Now, view: u64) -> bool {
         let receives = |latest: &ReceivedZoneReport| {
             let recent = now.mono_ns <= latest.at_ns + CUT_IDLE_MS * MS;
@@ -187,8 +187,8 @@ impl Mirrors {
         latest.is_some_and(|latest| latest.report.generation > 0)
     }
 
-    /// Closes idle snapshots (cuts) and takes a new one if it is due, for a keyspace whose first
-    /// shard this core leads. Returns the calls to send.
+    /// Closes idle cuts and takes a new one if it is due, for a keyspace whose first shard this
+    /// core leads. Returns the calls to send.
     pub(super) fn maintain_cuts(
         &mut self,
         node: &NodeContext,
@@ -216,8 +216,8 @@ impl Mirrors {
         calls
     }
 
-    /// Handles the result of opening the read-only view that holds a new snapshot (cut). If the
-    /// snapshot is no longer needed, returns the calls that close the view.
+    /// Handles the result of opening the read-only view that holds a new cut. If the cut is no
+    /// longer needed, returns the calls that close the view.
     pub(super) fn on_cut_opened(
         &mut self,
         node: &NodeContext,
@@ -263,8 +263,8 @@ impl Mirrors {
         Vec::new()
     }
 
-    /// Drops the snapshots (cuts) of `keyspace` because this core is no longer the leader, and
-    /// fails the waiting requests. Returns the calls that close the snapshots' views.
+    /// Drops the cuts of `keyspace` because this core is no longer the leader, and fails the
+    /// waiting requests. Returns the calls that close the cuts' views.
     pub(super) fn abandon_cuts(
         &mut self,
         node: &NodeContext,
@@ -285,9 +285,8 @@ impl Mirrors {
         open.flat_map(|open| open.view.drop_calls()).collect()
     }
 
-    /// Handles a mirror zone's poll: records its progress report, and offers it the newest snapshot
-    /// (cut). If the zone reports that it can no longer read a snapshot, returns the calls that
-    /// close that snapshot.
+    /// Handles a mirror zone's poll: records its progress report, and offers it the newest cut. If
+    /// the zone reports that it can no longer read a cut, returns the calls that close that cut.
     pub(crate) fn handle_cut_request(
         &mut self,
         node: &NodeContext,
@@ -369,8 +368,8 @@ impl Mirrors {
         }
     }
 
-    /// Handles a request for the mirror status or for an immediate snapshot (cut), on the core that
-    /// takes the keyspace's snapshots.
+    /// Handles a request for the mirror status or for an immediate cut, on the core that takes the
+    /// keyspace's cuts.
     pub(crate) fn handle_mirror_request(
         &mut self,
         node: &NodeContext,
@@ -392,8 +391,8 @@ impl Mirrors {
         }
     }
 
-    /// Requests that a snapshot (cut) be taken immediately. The response is sent once every node of
-    /// the mirror zones serves that snapshot.
+    /// Requests that a cut be taken immediately. The response is sent once every node of the mirror
+    /// zones serves that cut.
     fn request_immediate_cut(
         &mut self,
         node: &NodeContext,

@@ -100,8 +100,8 @@ pub(crate) use retained::survey_retained;
 /// zone mirrors.
 #[derive(Default)]
 pub(crate) struct Mirrors {
-    /// In the home zone: the snapshots (cuts) taken for the mirrors of each keyspace whose first
-    /// shard this core leads.
+    /// In the home zone: the cuts taken for the mirrors of each keyspace whose first shard this
+    /// core leads.
     cuts: BTreeMap<KeyspaceId, KeyspaceCuts>,
     /// In the home zone: the recently changed keys of the shards that this core leads.
     changed_keys: ChangedKeyLists,
@@ -190,8 +190,8 @@ impl Mirrors {
         ranges
     }
 
-    /// Adds the pending mirror writes to the storage batch of this turn (event-loop iteration).
-    /// Returns `true` if the batch must be synced before any message reports them.
+    /// Adds the pending mirror writes to the storage batch of this turn. Returns `true` if the
+    /// batch must be synced before any message reports them.
     pub(crate) fn write_pending(
         &mut self,
         node: &NodeContext,

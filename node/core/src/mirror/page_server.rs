@@ -1,5 +1,5 @@
-//! Serves a shard's data to the mirror zones, one page at a time, from a snapshot (cut) in the home
-//! zone. A page contains records that changed since the last snapshot that the mirror stored.
+//! Serves a shard's data to the mirror zones, one page at a time, from a cut in the home zone. A
+//! page contains records that changed since the last cut that the mirror stored.
 //!
 //! Each record's header has the log index of its last change. The changed keys are taken from a list
 //! (`changed_keys`) if it reaches back far enough. Otherwise the view is scanned, a limited part for
@@ -32,8 +32,8 @@ use crate::store::keys::{ShardPrefix, VersionKey, corruption_error};
 use crate::transactions::views::PinnedView;
 
 impl Core {
-    /// Serves a mirror's request for the next page of a shard's records in a snapshot (cut).
-    /// `confirmed` is the log position that every replica of the shard in the mirror zone has.
+    /// Serves a mirror's request for the next page of a shard's records in a cut. `confirmed` is
+    /// the log position that every replica of the shard in the mirror zone has.
     pub(crate) fn serve_mirror_fetch(
         &mut self,
         fetch: MirrorFetch,

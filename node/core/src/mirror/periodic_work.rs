@@ -1,5 +1,5 @@
-//! The periodic work for mirrors: taking snapshots (cuts) in the home zone, and fetching them in
-//! the mirror zones.
+//! The periodic work for mirrors: taking cuts in the home zone, and fetching them in the mirror
+//! zones.
 
 use super::DueControlReport;
 use crate::catalog::Keyspace;
@@ -32,8 +32,8 @@ impl Core {
         self.mirrors.expire_seed_sessions(self.node.now);
     }
 
-    /// Takes snapshots (cuts) of the mirrored keyspaces whose first shard this core leads, and
-    /// abandons the snapshots of all others.
+    /// Takes cuts of the mirrored keyspaces whose first shard this core leads, and abandons the
+    /// cuts of all others.
     fn tick_cuts(&mut self) {
         self.mirrors.changed_keys.retain(|place| {
             let group = self.node.serving_group(place.keyspace, place.shard);

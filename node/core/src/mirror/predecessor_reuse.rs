@@ -6,12 +6,11 @@
 //! the predecessor's. A zone that mirrored the predecessor has that data in its old mirror. The
 //! former home zone has it in the replicas of the old groups, until they are dropped. The zone
 //! attaches hashes of its local key ranges to each page request. The response only lists the ranges
-//! that are equal in the home zone's snapshot (cut), and the zone copies their records from its own
-//! store.
+//! that are equal in the home zone's cut, and the zone copies their records from its own store.
 //!
-//! A range's hash covers its keys and their siblings, including each sibling's dot. A dot is the
-//! unique id of one write, so ranges with equal hashes can differ only in their causal contexts,
-//! and the contexts follow from the siblings.
+//! A range's hash covers its keys and their siblings, including each sibling's dot. A dot
+//! identifies one write, so ranges with equal hashes can differ only in their causal contexts, and
+//! the contexts follow from the siblings.
 //!
 //! Invariant: a range is copied only if it still has the hash that was sent, as read through the
 //! batch that copies it.
@@ -42,8 +41,8 @@ use crate::store::keys::{ShardPrefix, SubkeySummary, VersionKey};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct PredecessorCopy {
     place: ShardPrefix,
-    /// The number of the stored snapshot (generation) to read if the records belong to a mirror, or
-    /// `None` if they belong to a replica of a Raft group.
+    /// The number of the generation to read if the records belong to a mirror, or `None` if they
+    /// belong to a replica of a Raft group.
     generation: Option<u64>,
 }
 

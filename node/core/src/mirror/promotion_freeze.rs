@@ -1,5 +1,5 @@
-//! Freezes a mirror that is being promoted to home zone: it accepts no more snapshots (cuts), and
-//! reports to the control group which one it serves.
+//! Freezes a mirror that is being promoted to home zone: it accepts no more cuts, and reports to
+//! the control group which one it serves.
 //!
 //! Invariant: the pointer (the record that names the served snapshot) does not move after the
 //! zone's coordinator has sent that report. The report is sent only while no pointer write is
@@ -15,7 +15,7 @@ use crate::ids::{GroupId, KeyspaceId};
 use crate::node_context::NodeContext;
 
 /// Returns whether the mirror of `keyspace` in `zone` is being promoted to home zone, and therefore
-/// accepts no more snapshots (cuts).
+/// accepts no more cuts.
 pub(super) fn is_frozen(catalog: &Catalog, keyspace: KeyspaceId, zone: ZoneId) -> bool {
     let promotion = catalog
         .keyspaces
@@ -79,8 +79,8 @@ impl Mirrors {
 }
 
 impl MirrorCoordinator {
-    /// Abandons the snapshot (cut) that is being received, if any. Returns the number of keys that
-    /// had arrived for it.
+    /// Abandons the cut that is being received, if any. Returns the number of keys that had arrived
+    /// for it.
     fn freeze(&mut self) -> u64 {
         let current = self.current_generation_and_view().0;
         let order = self.order.take();

@@ -1,6 +1,5 @@
-//! Handles client requests in a mirror zone. Reads are served from the current generation (the
-//! zone's numbered copy of one snapshot). Other requests are rejected with the address of the home
-//! zone.
+//! Handles client requests in a mirror zone. Reads are served from the current generation. Other
+//! requests are rejected with the address of the home zone.
 //!
 //! A generation is read through [`MirrorGenerationReader`], which presents its versions as ordinary
 //! shard records. Gets, scans and digests therefore use the same code as in the home zone. Nothing
@@ -29,8 +28,8 @@ use crate::store::keys::mirror::decode_shard_prefix;
 use crate::store::keys::{MirrorVersionKey, RecordKind, ShardPrefix, VersionKey};
 use crate::tracker::{RequestTracker, RoutedRequest};
 
-/// A storage adapter that presents one generation (stored snapshot) of a mirror under the storage
-/// keys of an ordinary shard.
+/// A storage adapter that presents one generation of a mirror under the storage keys of an ordinary
+/// shard.
 pub(super) struct MirrorGenerationReader<'r> {
     read: &'r dyn Read,
     generation: u64,
@@ -135,7 +134,7 @@ impl Read for MirrorGenerationReader<'_> {
     }
 }
 
-/// Executes `query` against the mirror's generation (stored snapshot) that `stamp` identifies.
+/// Executes `query` against the mirror's generation that `stamp` identifies.
 pub(crate) fn serve(
     read: &dyn Read,
     keyspace: KeyspaceId,
@@ -239,8 +238,8 @@ impl Mirrors {
 
     /// Serves a read locally, or forwards it to the nodes that mirror the shard.
     ///
-    /// This is the only place where the request looks up which generation (stored snapshot) the
-    /// zone serves. A request that already names a generation skips the lookup.
+    /// This is the only place where the request looks up which generation the zone serves. A
+    /// request that already names a generation skips the lookup.
     pub(crate) fn route_read(
         &self,
         node: &NodeContext,
@@ -336,9 +335,9 @@ impl Mirrors {
         Ok(())
     }
 
-    /// Returns the number, time and age of the generation (stored snapshot) that this node serves,
-    /// or `None` if it does not mirror `keyspace`. A request that spans shards uses the result to
-    /// read the same generation from all of them.
+    /// Returns the number, time and age of the generation that this node serves, or `None` if it
+    /// does not mirror `keyspace`. A request that spans shards uses the result to read the same
+    /// generation from all of them.
     pub(super) fn current_stamp(
         &self,
         node: &NodeContext,

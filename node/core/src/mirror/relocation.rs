@@ -1,8 +1,7 @@
 //! Moves a mirror to other nodes of its zone, the *target nodes*.
 //!
-//! The mirror's coordinator has the target nodes receive each cut (snapshot) too, and reports to
-//! the control group when they have the current generation (the snapshot that the zone serves).
-//! [`crate::control`] decides when they take over.
+//! The mirror's coordinator has the target nodes receive each cut too, and reports to the control
+//! group when they have the current generation. [`crate::control`] decides when they take over.
 //!
 //! The order to receive a cut stays active until the target nodes have the cut, even if the zone
 //! already serves it. The next cut then only has to send them the changes. The coordinator does not
@@ -75,7 +74,7 @@ impl MirrorRelocation {
         self.reports.insert(shard, report);
     }
 
-    /// Returns the highest generation (snapshot) number on any node to which the mirror is moving.
+    /// Returns the highest generation number on any node to which the mirror is moving.
     pub(super) fn max_generation(&self) -> u64 {
         let reports = self.reports.values();
         reports
@@ -227,7 +226,7 @@ impl Mirrors {
     }
 
     /// Records the response of the node that will coordinate the mirror after the move, which says
-    /// what generation (snapshot) that node serves.
+    /// what generation that node serves.
     pub(super) fn on_target_generation(
         &mut self,
         keyspace: KeyspaceId,

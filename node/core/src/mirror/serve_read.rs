@@ -15,7 +15,7 @@ use crate::store::write_workspace::WriteWorkspace;
 use crate::{mirror, reads};
 
 impl ReleasedRead {
-    /// Creates a read of the mirror's generation (stored snapshot) that `stamp` identifies.
+    /// Creates a read of the mirror's generation that `stamp` identifies.
     pub(crate) fn for_mirror(
         id: RequestId,
         keyspace: KeyspaceId,

@@ -3,10 +3,10 @@
 //!
 //! A group of the successor sends its requests to the node that mirrors its shard in its own zone.
 //! It uses the same protocol as with a group of the old keyspace (`replication::anti_entropy`). The
-//! data of a generation (stored snapshot) therefore need not come from another zone, which would be
-//! impossible after the loss of the home zone. A mirror that is being promoted serves the
-//! generation at which it was frozen. Any other mirror serves its current generation. A retained copy
-//! serves the state that the catalog has chosen as a fallback, which may be that of a closed replica.
+//! data of a generation therefore need not come from another zone, which would be impossible after
+//! the loss of the home zone. A mirror that is being promoted serves the generation at which it was
+//! frozen. Any other mirror serves its current generation. A retained copy serves the state that the
+//! catalog has chosen as a fallback, which may be that of a closed replica.
 //!
 //! Invariant: a session serves one generation from one storage view. Its `received` is the version
 //! vector of the home zone's shard when that snapshot was taken.
@@ -34,8 +34,7 @@ use crate::store::keys::{CompleteGeneration, ShardPrefix};
 use crate::time::Now;
 use crate::tracker::RequestTracker;
 
-/// An anti-entropy session that fills a new keyspace's group from one generation (stored snapshot)
-/// of a mirror.
+/// An anti-entropy session that fills a new keyspace's group from one generation of a mirror.
 pub(super) struct SeedSession {
     place: ShardPrefix,
     /// The generation to read, or `None` for the records of a retained replica.
@@ -43,9 +42,9 @@ pub(super) struct SeedSession {
     filter: KeyFilter,
     view: Box<dyn View>,
     received: VersionVector,
-    /// The time before which op ids (the idempotency keys of writes) may be missing: the snapshot's
-    /// timestamp if the mirror is being promoted, and otherwise 0. Earlier operations are known
-    /// only by the op ids that their versions carry.
+    /// The time before which op ids may be missing: the snapshot's timestamp if the mirror is being
+    /// promoted, and otherwise 0. Earlier operations are known only by the op ids that their
+    /// versions carry.
     op_id_floor_ms: u64,
     used_at: Now,
 }
@@ -175,8 +174,8 @@ impl Mirrors {
         Ok(opened.unwrap_or(lost))
     }
 
-    /// Returns the generation (stored snapshot) from which the keyspace that replaces the mirrored
-    /// one must be filled, if this node has it.
+    /// Returns the generation from which the keyspace that replaces the mirrored one must be
+    /// filled, if this node has it.
     fn seed_generation(
         &self,
         node: &NodeContext,

@@ -1,5 +1,5 @@
-//! Reads the changes to a shard between an earlier snapshot (view) and the one being read, for
-//! incremental backups.
+//! Reads the changes to a shard between an earlier view and the one being read, for incremental
+//! backups.
 //!
 //! Each record has the log index of its last change, and the shard logs which keys were removed
 //! (`shard::deletion_log`). If the earlier view belongs to a different log or is too old, the

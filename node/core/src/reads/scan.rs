@@ -225,8 +225,8 @@ impl ShardScan<'_> {
 }
 
 /// Returns the same siblings with empty values. Siblings that count as one version because their
-/// values are equal get the same op id (idempotency key), because their values can no longer show
-/// that they are equal.
+/// values are equal get the same op id, because their values can no longer show that they are
+/// equal.
 fn without_values(set: &SiblingSet) -> SiblingSet {
     let (replaced, received) = (CausalContext::new(), VersionVector::new());
     let mut stripped = SiblingSet::new();

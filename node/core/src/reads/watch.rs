@@ -85,8 +85,8 @@ pub fn serve_query(read: &dyn Read, query: &ChangesQuery) -> Result<WatchResult,
 
 /// Returns the next page of changes after the position `after`.
 ///
-/// `read` must be an immutable snapshot (a view). A replica that has not yet reached `after`
-/// returns an empty page.
+/// `read` must be an immutable view. A replica that has not yet reached `after` returns an empty
+/// page.
 pub fn read_page(
     read: &dyn Read,
     group: GroupId,
@@ -173,9 +173,8 @@ impl ChangeWindow<'_> {
         Ok((changes, truncated_at.unwrap_or(through)))
     }
 
-    /// Adds the writes (effects) of one incarnation (writer id), starting at sequence number
-    /// `first`. If they exceed the page's byte limit, the window shrinks to end before the first
-    /// omitted write.
+    /// Adds the effects of one incarnation, starting at sequence number `first`. If they exceed the
+    /// page's byte limit, the window shrinks to end before the first omitted write.
     fn add_effects(
         &mut self,
         read: &dyn Read,

@@ -1,5 +1,4 @@
-//! The replicas on one core, and the set of groups that have work for the next turn (iteration of
-//! the core's event loop).
+//! The replicas on one core, and the set of groups that have work for the next turn.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Deref, DerefMut};
@@ -14,7 +13,7 @@ use crate::replication::work_share::WorkShare;
 #[derive(Default)]
 pub(crate) struct Groups {
     pub(crate) all: BTreeMap<GroupId, Replica>,
-    /// The groups that may have work for the next turn (iteration of the core's event loop).
+    /// The groups that may have work for the next turn.
     pub(crate) active: BTreeSet<GroupId>,
 }
 
@@ -63,8 +62,8 @@ impl Groups {
         self.group(id).is_some_and(Group::is_leader)
     }
 
-    /// Removes and returns the active groups that should run in this turn (event-loop iteration).
-    /// The flag is true if the turn only sends responses.
+    /// Removes and returns the active groups that should run in this turn. The flag is true if the
+    /// turn only sends responses.
     ///
     /// If some groups have committed operations that clients are waiting for, only those groups
     /// run, and they propose nothing. A response therefore never waits for the fsync of later
@@ -84,8 +83,8 @@ impl Groups {
         }
     }
 
-    /// Returns how many bytes of writes from other zones each group may propose in this turn
-    /// (event-loop iteration). The groups that have such writes queued share the core's budget.
+    /// Returns how many bytes of writes from other zones each group may propose in this turn. The
+    /// groups that have such writes queued share the core's budget.
     pub(crate) fn merge_budget(&self) -> usize {
         let merging = self
             .active_groups()
@@ -104,8 +103,7 @@ impl Groups {
         WorkShare::among(applied.count().max(served.sum()))
     }
 
-    /// Returns the groups that may have work for the next turn (iteration of the core's event
-    /// loop).
+    /// Returns the groups that may have work for the next turn.
     pub(crate) fn active_groups(&self) -> impl Iterator<Item = &Group> {
         self.active.iter().filter_map(|id| self.group(*id))
     }

@@ -15,8 +15,8 @@ use crate::time::Now;
 /// The log positions that the mirror zones of a shard have reported to this replica.
 #[derive(Default)]
 pub(crate) struct MirrorProgress {
-    /// For each mirror zone, the incarnation (id of the home zone's group) whose log it copies, and
-    /// the log index that it has reached.
+    /// For each mirror zone, the incarnation whose log it copies, and the log index that it has
+    /// reached.
     zones: BTreeMap<ZoneId, (Incarnation, u64)>,
     /// The zones that have fetched some pages of a cut, and not its last.
     copies: BTreeMap<ZoneId, RunningCopy>,

@@ -77,8 +77,8 @@ impl Replica {
         }
     }
 
-    /// Starts the group's part of a turn, one iteration of the core's event loop
-    /// ([`Group::begin_turn`]), and passes its events to the replica's other components.
+    /// Starts the group's part of a turn ([`Group::begin_turn`]), and passes its events to the
+    /// replica's other components.
     pub(crate) fn begin_turn(
         &mut self,
         context: &mut TurnContext<'_, '_>,

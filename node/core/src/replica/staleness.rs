@@ -315,7 +315,7 @@ fn parse_probe_response(
 }
 
 /// Returns the entries of the version vector `received` that count writes made in `zone`, under any
-/// of its incarnations (writer ids).
+/// of its incarnations.
 fn writes_from_zone(received: &VersionVector, zone: ZoneId) -> VersionVector {
     let own = received.iter();
     own.filter(|(incarnation, _)| incarnation.zone() == zone)

@@ -22,7 +22,7 @@ impl WaitingReads {
         self.tickets.is_empty()
     }
 
-    /// Returns the ids (tickets) of the waiting reads in the request tracker, oldest first.
+    /// Returns the tickets of the waiting reads in the request tracker, oldest first.
     pub(crate) fn tickets(&self) -> Vec<RequestId> {
         self.tickets.iter().copied().collect()
     }

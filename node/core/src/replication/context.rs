@@ -36,8 +36,8 @@ pub(crate) struct ReplicationContext<'a> {
     /// The log index that every mirror of the shard has passed. Tombstones that were written later
     /// must be kept.
     pub(crate) tombstones_through: u64,
-    /// The number of storage snapshots (views) that the core may still open for other zones'
-    /// anti-entropy rounds.
+    /// The number of storage views that the core may still open for other zones' anti-entropy
+    /// rounds.
     pub(crate) views_left: usize,
     /// The number of tombstones that may still be examined in this tick.
     pub(crate) cleanup_budget: usize,

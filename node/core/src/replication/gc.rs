@@ -1,6 +1,5 @@
-//! Garbage collection by a shard's leader: it removes writes that every zone has from the outbox
-//! (the replication backlog), tombstones that every zone has seen, and op ids (idempotency keys)
-//! past their retention time.
+//! Garbage collection by a shard's leader: it removes writes that every zone has from the outbox,
+//! tombstones that every zone has seen, and op ids past their retention time.
 //!
 //! The leader only proposes the removals. Applying them checks again every condition that can be
 //! checked from the shard's own state (protocol rules 10, 13, 16).
@@ -33,8 +32,8 @@ use crate::shard::replication::backlog::BacklogReader;
 use crate::shard::replication::outbox;
 use crate::shard::{Shard, op_ids};
 
-/// When the outbox (the replication backlog) exceeds its size limit, it is truncated to the newer
-/// half of each writer's entries.
+/// When the outbox exceeds its size limit, it is truncated to the newer half of each writer's
+/// entries.
 const OVERFLOW_DIVISOR: u64 = 2;
 
 /// Returns the limits that determine which op ids the shard of `group` evicts.
@@ -95,8 +94,7 @@ pub(super) struct GarbageCollector {
     expiry_reports: BTreeMap<Incarnation, GcReport>,
     expiry_stability: StabilityTracker,
     pub(super) pacer: CleanupPacer,
-    /// The key at which the next scan for LWW losers (siblings that last-writer-wins hides)
-    /// continues.
+    /// The key at which the next scan for LWW losers continues.
     loser_scan_from: Bytes,
 }
 
@@ -196,9 +194,9 @@ impl GarbageCollector {
         droppable.has_more && !droppable.keys.is_empty()
     }
 
-    /// Scans the next keys in conflict for LWW losers (siblings that last-writer-wins hides).
-    /// Proposes to start the retention time of new losers, and to drop those whose retention time
-    /// has passed. Returns whether the following keys are likely to have more.
+    /// Scans the next keys in conflict for LWW losers. Proposes to start the retention time of new
+    /// losers, and to drop those whose retention time has passed. Returns whether the following
+    /// keys are likely to have more.
     fn collect_lww_losers(
         &mut self,
         proposer: &mut Proposer<'_>,
@@ -337,8 +335,7 @@ fn known_everywhere(
     everywhere
 }
 
-/// Returns the vector up to which the outbox (the backlog of writes for other zones) may be
-/// trimmed, or `None` if nothing can be trimmed.
+/// Returns the vector up to which the outbox may be trimmed, or `None` if nothing can be trimmed.
 ///
 /// The vector covers the writes that every zone has and that are not retained for watchers. If the
 /// outbox overflows (`outbox_limit`), the vector also covers the older half of the retained writes. Writes

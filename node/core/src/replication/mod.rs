@@ -3,15 +3,14 @@
 //!
 //! The receiver drives the protocol. A receiving leader subscribes with the version vector of the
 //! writes that it holds. The sending leader streams the effects beyond that vector, in order per
-//! incarnation (the id under which a group numbers its writes) and within a flow-control window.
-//! Each further subscription serves as an acknowledgement, and one with `rewind` makes the sender
-//! restart from its vector. Links may lose, duplicate and reorder messages, so only the vector
-//! determines which effects have arrived.
+//! incarnation and within a flow-control window. Each further subscription serves as an
+//! acknowledgement, and one with `rewind` makes the sender restart from its vector. Links may lose,
+//! duplicate and reorder messages, so only the vector determines which effects have arrived.
 //!
 //! If a receiver makes no progress with an incarnation, any zone that holds that incarnation's
 //! effects relays them (protocol rule 10). If the missing effects are no longer in the bounded
-//! outbox (the backlog kept for other zones), the receiver compares key ranges instead
-//! (`anti_entropy`, rule 11). `region_gateway` uses relaying to receive each write only once per region.
+//! outbox, the receiver compares key ranges instead (`anti_entropy`, rule 11). `region_gateway` uses
+//! relaying to receive each write only once per region.
 //!
 //! A *peer* in this module is another group of the same shard: one in another zone or, during a
 //! mode change, one of the predecessor or successor keyspace. In a split, a shard and its children
@@ -284,8 +283,7 @@ impl Replicator {
         );
     }
 
-    /// Handles a batch of replicated writes (effects), and the sending group's version vector that
-    /// accompanies it.
+    /// Handles a batch of effects, and the sending group's version vector that accompanies it.
     fn handle_effects(
         &mut self,
         proposer: &mut Proposer<'_>,
@@ -318,7 +316,7 @@ impl Replicator {
     }
 
     /// Sends newly applied writes and due acknowledgements to other zones, and advances
-    /// anti-entropy. Called after a turn (iteration of the core's event loop).
+    /// anti-entropy. Called after a turn.
     pub(crate) fn flush(
         &mut self,
         proposer: &mut Proposer<'_>,
@@ -397,8 +395,7 @@ impl Replicator {
 
 // Read-only accessors for the other components.
 impl Replicator {
-    /// Returns the number of storage snapshots (views) that are open for other zones' anti-entropy
-    /// rounds.
+    /// Returns the number of storage views that are open for other zones' anti-entropy rounds.
     pub(crate) fn open_view_count(&self) -> usize {
         self.sender.views.len()
     }
@@ -415,8 +412,7 @@ impl Replicator {
         )
     }
 
-    /// Returns the version vector that the group with this incarnation (writer id) is known to
-    /// hold.
+    /// Returns the version vector that the group with this incarnation is known to hold.
     pub(crate) fn known_vector(&self, incarnation: Incarnation) -> Option<&VersionVector> {
         self.known.get(incarnation)
     }
@@ -507,8 +503,8 @@ impl Replicator {
         self.anti_entropy.seeding.seed_vector()
     }
 
-    /// Returns whether this group has the op ids (idempotency keys) of the groups that it replaces,
-    /// or will receive them without a further anti-entropy round.
+    /// Returns whether this group has the op ids of the groups that it replaces, or will receive
+    /// them without a further anti-entropy round.
     pub(crate) fn has_old_op_ids(&self, group: &Group, catalog: &Catalog) -> bool {
         self.anti_entropy.seeding.has_old_op_ids(group, catalog)
     }

@@ -1,4 +1,4 @@
-//! Decides when an outbox (the replication backlog) gives up on a zone that is behind.
+//! Decides when an outbox gives up on a zone that is behind.
 //!
 //! Such a zone needs anti-entropy, which reads the whole shard, and more writes accumulate during the
 //! round. If they were dropped too, rounds would follow each other without end. A zone that is

@@ -8,16 +8,15 @@ use super::ReplicationContext;
 use crate::ids::{GroupId, ReplicationEndpoint};
 use crate::shard::replication::backlog::PeerPosition;
 
-/// The version vector that each group of the shard has reported, keyed by the group's incarnation
-/// (writer id). It is kept when the leadership changes.
+/// The version vector that each group of the shard has reported, keyed by the group's incarnation.
+/// It is kept when the leadership changes.
 #[derive(Default)]
 pub(super) struct PeerVectors {
     vectors: BTreeMap<Incarnation, VersionVector>,
 }
 
 impl PeerVectors {
-    /// Returns the version vector that the group with this incarnation (writer id) is known to
-    /// hold.
+    /// Returns the version vector that the group with this incarnation is known to hold.
     pub(super) fn get(&self, incarnation: Incarnation) -> Option<&VersionVector> {
         self.vectors.get(&incarnation)
     }
@@ -28,13 +27,12 @@ impl PeerVectors {
         PeerPosition { peer, acked }
     }
 
-    /// Returns all reported version vectors, keyed by the incarnation (writer id) of the group that
-    /// holds each.
+    /// Returns all reported version vectors, keyed by the incarnation of the group that holds each.
     pub(super) const fn all(&self) -> &BTreeMap<Incarnation, VersionVector> {
         &self.vectors
     }
 
-    /// Records that the group with this incarnation (writer id) holds at least `vector`.
+    /// Records that the group with this incarnation holds at least `vector`.
     pub(super) fn record(&mut self, incarnation: Incarnation, vector: &VersionVector) {
         self.vectors.entry(incarnation).or_default().join(vector);
     }
@@ -54,7 +52,7 @@ impl PeerVectors {
         }
     }
 
-    /// Removes the reported version vector of the group with this incarnation (writer id).
+    /// Removes the reported version vector of the group with this incarnation.
     pub(super) fn remove(&mut self, incarnation: Incarnation) {
         self.vectors.remove(&incarnation);
     }

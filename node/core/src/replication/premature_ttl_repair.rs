@@ -63,8 +63,8 @@ impl EarlyExpiryRepair {
     }
 }
 
-/// Returns whether this group's feature level (format version) lets anti-entropy restore a version
-/// that expired here, but is still live by the cluster's agreed wall-clock time.
+/// Returns whether this group's feature level lets anti-entropy restore a version that expired
+/// here, but is still live by the cluster's agreed wall-clock time.
 pub(super) fn can_revive_versions(group: &Group) -> bool {
     group
         .shard()

@@ -1,15 +1,13 @@
 //! Quarantines a single-voter group that was started from an old copy of its store (protocol rule
 //! 5).
 //!
-//! Such a group assigns dots (write ids) to new writes that other zones already have for different
-//! writes, so those zones would skip the new writes as duplicates. The group detects the rollback
-//! when another zone reports more of its writes than its log held at startup and than it has sent
-//! since.
+//! Such a group assigns dots to new writes that other zones already have for different writes, so
+//! those zones would skip the new writes as duplicates. The group detects the rollback when another
+//! zone reports more of its writes than its log held at startup and than it has sent since.
 //!
-//! The group then rejects writes and stops replicating. It obtains a new incarnation (the id under
-//! which it numbers its writes) from the control group, renames the writes that it has made since
-//! startup to that incarnation, and resumes. Other zones relay the writes that the old copy was
-//! missing.
+//! The group then rejects writes and stops replicating. It obtains a new incarnation from the
+//! control group, renames the writes that it has made since startup to that incarnation, and
+//! resumes. Other zones relay the writes that the old copy was missing.
 //!
 //! After each start, the group does not send its own writes until every other zone has sent a
 //! message, or until a few seconds have passed. Once one zone has accepted a write under a dot that
@@ -33,7 +31,7 @@ use crate::store::meta::ShardMeta;
 /// this store is an old copy.
 ///
 /// That message and all later ones must be dropped, because other zones' writes may have replaced
-/// writes that have the same ids (dots) as this group's new writes.
+/// writes that have the same dots as this group's new writes.
 pub(super) fn can_receive(
     proposer: &mut Proposer<'_>,
     message: &InboundMessage,
@@ -76,8 +74,7 @@ pub(super) fn can_receive(
 }
 
 /// Returns whether this leader may send replication messages. If the group is quarantined because
-/// its store is an old copy, takes the next step towards a new incarnation (writer id) and returns
-/// false.
+/// its store is an old copy, takes the next step towards a new incarnation and returns false.
 pub(super) fn can_send(proposer: &mut Proposer<'_>, context: &ReplicationContext<'_>) -> bool {
     if !proposer.group().is_only_voter() {
         return true;
@@ -109,8 +106,8 @@ pub(super) fn can_send_own_writes(group: &Group, context: &ReplicationContext<'_
 }
 
 /// Takes the next step out of the quarantine of a group whose store is an old copy. The steps are
-/// to log the quarantine, to request a new incarnation (writer id) from the control group, and to
-/// adopt that incarnation.
+/// to log the quarantine, to request a new incarnation from the control group, and to adopt that
+/// incarnation.
 fn advance_quarantine(proposer: &mut Proposer<'_>, context: &ReplicationContext<'_>) {
     let in_catalog = catalog_incarnation(proposer.group(), context);
     let Some((resume, meta)) = proposer
@@ -146,8 +143,7 @@ fn advance_quarantine(proposer: &mut Proposer<'_>, context: &ReplicationContext<
     }
 }
 
-/// Returns the incarnation (the id under which a group numbers its writes) that the catalog has on
-/// record for this group.
+/// Returns the incarnation that the catalog has on record for this group.
 fn catalog_incarnation(group: &Group, context: &ReplicationContext<'_>) -> Option<Incarnation> {
     let id = group.id;
     let record = context.catalog.group_of(id.keyspace, id.shard, id.zone)?;

@@ -1,5 +1,5 @@
-//! The receiving side of replication: subscribes to other zones' effects (committed writes), and
-//! proposes the received ones as Raft commands that merge them into the shard.
+//! The receiving side of replication: subscribes to other zones' effects, and proposes the received
+//! ones as Raft commands that merge them into the shard.
 
 use std::collections::BTreeMap;
 
@@ -17,8 +17,8 @@ use crate::ids::{GroupId, NodeId, ReplicationEndpoint};
 use crate::limits::REPLICATION_INTERVAL_MS;
 use crate::time::Now;
 
-/// If no writes of an incarnation (writer id) arrive for this long although another zone holds more
-/// of them, that zone is asked to relay them.
+/// If no writes of an incarnation arrive for this long although another zone holds more of them,
+/// that zone is asked to relay them.
 const RELAY_AFTER_MS: u64 = 700;
 
 /// Replaces `RELAY_AFTER_MS` for writes that arrive through a region's gateway. It leaves the gateway
@@ -44,7 +44,7 @@ const REACHABLE_MS: u64 = 2_000;
 /// replicated writes have arrived.
 const ACKNOWLEDGE_MS: u64 = REPLICATION_INTERVAL_MS;
 
-/// The number of newly received writes (effects) that triggers an immediate acknowledgement.
+/// The number of newly received effects that triggers an immediate acknowledgement.
 const ACKNOWLEDGE_EFFECTS: u64 = 256;
 
 /// The interval between reports to a zone of the time up to which no live version expires here.
@@ -55,15 +55,15 @@ const EXPIRY_REPORT_MS: u64 = 1_000;
 /// so that the writes sent after the first request have time to arrive.
 const REWIND_MS: u64 = 300;
 
-/// A shard leader's state for receiving effects (committed writes) from other zones.
+/// A shard leader's state for receiving effects from other zones.
 #[derive(Default)]
 pub(super) struct EffectReceiver {
     sources: BTreeMap<ReplicationEndpoint, SourcePeerState>,
-    /// For each incarnation (writer id), the sequence number of its last write that this leader has
-    /// proposed in this term.
+    /// For each incarnation, the sequence number of its last write that this leader has proposed in
+    /// this term.
     proposed: BTreeMap<Incarnation, u64>,
-    /// For each incarnation (writer id) of which another zone holds more writes, the sequence
-    /// number that has been received here, and the time since which it has not advanced.
+    /// For each incarnation of which another zone holds more writes, the sequence number that has
+    /// been received here, and the time since which it has not advanced.
     stalled: BTreeMap<Incarnation, (u64, Now)>,
     needs_rewind: bool,
     /// Whether every peer has the same version vector as this group, and has been notified of that.
@@ -85,8 +85,8 @@ struct SourcePeerState {
     /// The number of other groups' writes that this group had received when it last sent its
     /// version vector to the peer.
     reported_count: u64,
-    /// The fingerprint of the version vectors in the last subscription (request for writes) sent to
-    /// the peer, and the number of consecutive subscriptions with that fingerprint.
+    /// The fingerprint of the version vectors in the last subscription sent to the peer, and the
+    /// number of consecutive subscriptions with that fingerprint.
     last_report: (u64, u32),
     rewound_at: Option<Now>,
     rewind: bool,
@@ -96,7 +96,7 @@ struct SourcePeerState {
     direct_until_ns: u64,
 }
 
-/// The result of processing a batch of effects (writes replicated from another zone).
+/// The result of processing a batch of effects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum EffectBatchOutcome {
     /// Every write of the batch has been applied already, or is queued for the log.
@@ -105,7 +105,7 @@ pub(super) enum EffectBatchOutcome {
     Gap,
 }
 
-/// A received batch of consecutive effects (replicated writes) from one incarnation (writer id).
+/// A received batch of consecutive effects from one incarnation.
 pub(super) struct ReceivedEffects {
     pub(super) incarnation: Incarnation,
     pub(super) first: u64,
@@ -169,8 +169,8 @@ impl EffectReceiver {
         self.needs_rewind || sources.any(|source| source.unacknowledged > 0 || source.rewind)
     }
 
-    /// Records that replicated writes of these incarnations (writer ids) were rejected when
-    /// applied, because earlier ones were missing. Schedules a request to resend them.
+    /// Records that replicated writes of these incarnations were rejected when applied, because
+    /// earlier ones were missing. Schedules a request to resend them.
     pub(super) fn record_rejected_merges(&mut self, incarnations: &[Incarnation]) {
         for incarnation in incarnations {
             self.proposed.remove(incarnation);
@@ -461,8 +461,8 @@ impl EffectReceiver {
         Some(replica.node())
     }
 
-    /// Records since when no writes of each incarnation (writer id) have arrived although another
-    /// zone holds more of them.
+    /// Records since when no writes of each incarnation have arrived although another zone holds
+    /// more of them.
     fn track_stalls(
         &mut self,
         known: &PeerVectors,
@@ -494,8 +494,8 @@ impl EffectReceiver {
         }
     }
 
-    /// Returns the incarnations (writer ids) whose writes have stopped arriving, and that `side`
-    /// should therefore relay in addition to its own writes.
+    /// Returns the incarnations whose writes have stopped arriving, and that `side` should
+    /// therefore relay in addition to its own writes.
     fn incarnations_to_relay(
         &self,
         group: &Group,
@@ -524,8 +524,7 @@ impl EffectReceiver {
     }
 }
 
-/// Returns the total number of replicated writes (effects) that this group has received from other
-/// groups.
+/// Returns the total number of effects that this group has received from other groups.
 fn remote_effect_count(group: &Group) -> u64 {
     group.shard().map_or(0, |shard| {
         let meta = shard.meta();
@@ -535,8 +534,8 @@ fn remote_effect_count(group: &Group) -> u64 {
     })
 }
 
-/// Returns whether the group with this incarnation (writer id) is known to have exactly the same
-/// version vector as this group.
+/// Returns whether the group with this incarnation is known to have exactly the same version vector
+/// as this group.
 fn is_in_sync_with(group: &Group, known: &PeerVectors, incarnation: Incarnation) -> bool {
     let theirs = known.get(incarnation);
     let own = group.shard().map(|shard| &shard.meta().received);

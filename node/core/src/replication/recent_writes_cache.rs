@@ -1,9 +1,8 @@
-//! An in-memory cache of a leader's newest effects (committed writes that it replicates to other
-//! zones).
+//! An in-memory cache of a leader's newest effects.
 //!
 //! Replication usually sends effects that were just applied, and the cache avoids reading them back
-//! from the engine. Only effects of the leader's own incarnation (writer id) are cached. Others are
-//! rarely relayed, and are read from the outbox on disk.
+//! from the engine. Only effects of the leader's own incarnation are cached. Others are rarely
+//! relayed, and are read from the outbox on disk.
 //!
 //! Invariant: the cached effects of an incarnation are contiguous.
 
@@ -13,12 +12,12 @@ use meridian_causal::{Dot, Incarnation};
 
 use crate::api::write::Effect;
 
-/// The maximum size of the cached writes per shard, in bytes. Older writes are read from the
-/// replication backlog on disk (the outbox).
+/// The maximum size of the cached writes per shard, in bytes. Older writes are read from the outbox
+/// on disk.
 const CACHE_BYTES_MAX: usize = 2 << 20;
 
-/// A size-bounded cache of recently applied writes (effects) to send to other zones, by incarnation
-/// (writer id) and sequence number.
+/// A size-bounded cache of recently applied effects to send to other zones, by incarnation and
+/// sequence number.
 #[derive(Default)]
 pub(super) struct RecentWritesCache {
     effects: BTreeMap<Incarnation, VecDeque<(u64, Effect)>>,
@@ -52,8 +51,7 @@ impl RecentWritesCache {
         }
     }
 
-    /// Returns the write (effect) of `incarnation` that follows sequence number `after`, if it is
-    /// cached.
+    /// Returns the effect of `incarnation` that follows sequence number `after`, if it is cached.
     pub(super) fn effect_after(&self, incarnation: Incarnation, after: u64) -> Option<&Effect> {
         let queue = self.effects.get(&incarnation)?;
         let first = queue.front().map(|(counter, _)| *counter)?;
@@ -62,9 +60,9 @@ impl RecentWritesCache {
         Some(effect)
     }
 
-    /// Returns the writes (effects) of `incarnation` that follow sequence number `after`, up to
-    /// about `max_bytes`. The effects of one transaction are never split. Returns `None` if the
-    /// cache does not reach back that far.
+    /// Returns the effects of `incarnation` that follow sequence number `after`, up to about
+    /// `max_bytes`. The effects of one transaction are never split. Returns `None` if the cache
+    /// does not reach back that far.
     pub(super) fn read(
         &self,
         incarnation: Incarnation,

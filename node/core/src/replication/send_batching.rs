@@ -1,10 +1,10 @@
 //! Batches the replication messages of a core: all its groups send together, at intervals of at
 //! least [`REPLICATION_INTERVAL_MS`].
 //!
-//! A message costs both nodes more than the small effects (replicated writes) in it: a frame,
-//! thread wake-ups, and an event-loop iteration with a disk write on the receiver. Effects that are
-//! applied soon after the last send therefore wait for the next one. Effects are sent immediately
-//! after an idle period, and if their write must reach other zones before it is acknowledged.
+//! A message costs both nodes more than the small effects in it: a frame, thread wake-ups, and an
+//! event-loop iteration with a disk write on the receiver. Effects that are applied soon after the
+//! last send therefore wait for the next one. Effects are sent immediately after an idle period,
+//! and if their write must reach other zones before it is acknowledged.
 //!
 //! `sender` and `receiver` determine the contents of the messages. Anti-entropy messages are not
 //! batched, and periodic subscriptions are sent on ticks.

@@ -1,10 +1,9 @@
-//! The sending side of replication: keeps a window of effects (committed writes) in flight to each
-//! subscribed zone.
+//! The sending side of replication: keeps a window of effects in flight to each subscribed zone.
 //!
 //! Effects that were just applied are sent from memory with the core's next batch (`send_batching`).
-//! Older effects, whether cached or read from the outbox (the stored replication backlog), are sent
-//! in small chunks, and only in response to a message from the subscriber. Their window grows with
-//! its acknowledgments, so it catches up at the pace of the link or its own, whichever is slower.
+//! Older effects, whether cached or read from the outbox, are sent in small chunks, and only in
+//! response to a message from the subscriber. Their window grows with its acknowledgments, so it
+//! catches up at the pace of the link or its own, whichever is slower.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -46,7 +45,7 @@ fn is_backlog(effect: &Effect, now: Now) -> bool {
     now.wall_ms.saturating_sub(effect.written_at.wall_ms()) > BACKLOG_AGE_MS
 }
 
-/// The state with which a shard's leader replicates its committed writes (effects) to other zones.
+/// The state with which a shard's leader replicates its effects to other zones.
 #[derive(Default)]
 pub(super) struct EffectSender {
     subscribers: BTreeMap<ReplicationEndpoint, Subscriber>,
@@ -284,8 +283,7 @@ impl EffectSender {
     }
 
     /// Sends a subscriber the writes that it is missing, including `backlog_chunks` chunks of older
-    /// writes per incarnation (the id under which a zone numbers its writes), or as many as its last
-    /// acknowledgment allows.
+    /// writes per incarnation, or as many as its last acknowledgment allows.
     pub(super) fn send_to(
         &mut self,
         proposer: &mut Proposer<'_>,
@@ -319,8 +317,7 @@ impl EffectSender {
         }
     }
 
-    /// Sends a subscriber the writes of one incarnation (the id under which a zone numbers its
-    /// writes), as far as the send window allows.
+    /// Sends a subscriber the writes of one incarnation, as far as the send window allows.
     fn send_incarnation(
         &mut self,
         proposer: &mut Proposer<'_>,
@@ -385,8 +382,7 @@ impl EffectSender {
         }
     }
 
-    /// Reads writes to replicate from the outbox (the stored replication backlog), or returns none
-    /// if the read fails.
+    /// Reads writes to replicate from the outbox, or returns none if the read fails.
     ///
     /// If a write is damaged on this node, another replica can send it once that replica is the
     /// leader. If there is no such replica, the subscriber catches up by anti-entropy, which
@@ -503,8 +499,8 @@ impl EffectSender {
     }
 }
 
-/// Returns the incarnations (the ids under which zones number their writes) whose writes are sent
-/// to a subscriber: this group's own, and those that the subscriber has asked it to relay.
+/// Returns the incarnations whose writes are sent to a subscriber: this group's own, and those that
+/// the subscriber has asked it to relay.
 ///
 /// A deposed home zone, which was replaced by promoting a mirror, sends every incarnation that it
 /// holds. It does not subscribe to other groups, so they never learn from it which incarnations to

@@ -2,17 +2,17 @@
 //! subscribes to the writes of the old groups. An alter replaces a keyspace (the *predecessor*)
 //! with a new one (the *successor*).
 //!
-//! If the group's zone has a mirror (a read-only copy) of the predecessor keyspace, the group is
-//! seeded from that mirror first. It does not subscribe to the old groups until that has completed
-//! or proved impossible, because they would send all the data from another zone. If the mirror is
-//! being promoted to home zone, it is the only source until the successor opens to clients. A
-//! retained copy (`catalog::zone_copies`) takes the place of such a mirror, and is also merged in this
-//! way by the groups of a quorum recovery.
+//! If the group's zone has a mirror of the predecessor keyspace, the group is seeded from that mirror
+//! first. It does not subscribe to the old groups until that has completed or proved impossible,
+//! because they would send all the data from another zone. If the mirror is being promoted to home
+//! zone, it is the only source until the successor opens to clients. A retained copy
+//! (`catalog::zone_copies`) takes the place of such a mirror, and is also merged in this way by the
+//! groups of a quorum recovery.
 //!
 //! Without a mirror, the group runs anti-entropy with one of the old groups, which transfers the
-//! newest key states and the stored op ids (idempotency keys). Their replication outbox would
-//! instead deliver every write that led to those states, including its value, and the merges would
-//! run at the slow rate that protects client requests.
+//! newest key states and the stored op ids. Their replication outbox would instead deliver every
+//! write that led to those states, including its value, and the merges would run at the slow rate
+//! that protects client requests.
 //!
 //! A mirror has only the op ids of the versions that it exposes. If the old groups are available, a
 //! group that was seeded from a mirror therefore also runs anti-entropy with one of them. Most of
@@ -20,8 +20,8 @@
 //! recognize a retry of a write that was overwritten before the mirror's snapshot was taken (rule
 //! 16).
 //!
-//! Invariant: `seed_vector` is the version vector of a mirror snapshot (a generation) that the
-//! group's own vector includes.
+//! Invariant: `seed_vector` is the version vector of a generation that the group's own vector
+//! includes.
 
 use meridian_causal::VersionVector;
 
@@ -48,15 +48,14 @@ pub(super) struct SeedingProgress {
     /// Whether the group gave up copying from its zone's mirror, because it did not have the
     /// mirror's current snapshot in time. Every long copy ends this way.
     is_mirror_skipped: bool,
-    /// Whether the op ids (idempotency keys) have been copied from one of the groups that this
-    /// group replaces.
+    /// Whether the op ids have been copied from one of the groups that this group replaces.
     has_op_ids: bool,
 }
 
 impl SeedingProgress {
-    /// Returns whether anti-entropy must fetch all of the peer's op ids (idempotency keys), rather
-    /// than only those of missing writes. This is the case after seeding from a mirror, which has
-    /// only some of them. A mirror that was skipped may have supplied an earlier snapshot.
+    /// Returns whether anti-entropy must fetch all of the peer's op ids, rather than only those of
+    /// missing writes. This is the case after seeding from a mirror, which has only some of them. A
+    /// mirror that was skipped may have supplied an earlier snapshot.
     pub(super) const fn needs_all_op_ids(&self) -> bool {
         (self.seed_vector.is_some() || self.is_mirror_skipped) && !self.has_op_ids
     }
@@ -122,8 +121,7 @@ impl SeedingProgress {
     }
 
     /// Returns one of the groups that this group replaces to run anti-entropy with, if this group
-    /// is missing all keys or their stored op ids (idempotency keys). Prefers the one in this
-    /// node's zone.
+    /// is missing all keys or their stored op ids. Prefers the one in this node's zone.
     fn old_group_source(
         &self,
         group: &Group,
@@ -139,9 +137,8 @@ impl SeedingProgress {
         nearest.map(|old| ReplicationEndpoint::from(old.id))
     }
 
-    /// Returns whether the op ids (idempotency keys) of the replaced groups have arrived, or will
-    /// arrive without an additional anti-entropy round because this group is not seeded from a
-    /// mirror.
+    /// Returns whether the op ids of the replaced groups have arrived, or will arrive without an
+    /// additional anti-entropy round because this group is not seeded from a mirror.
     pub(super) fn has_old_op_ids(&self, group: &Group, catalog: &Catalog) -> bool {
         seed_mirror(catalog, group.id).is_none() || self.has_op_ids
     }

@@ -1,5 +1,5 @@
 //! Serves the requests with which a new group of an altered keyspace fetches leases and transaction
-//! op ids (idempotency keys) from a group that it replaces. This transfer is the *handover*, and
+//! op ids from a group that it replaces. This transfer is the *handover*, and
 //! `leader::alter_handover` sends its requests.
 //!
 //! `shard::handover` reads and applies the pages. `replica::alter_progress` delays a new group's
@@ -15,8 +15,8 @@ use crate::node_context::NodeContext;
 use crate::shard::handover::read_page;
 use crate::tracker::RequestTracker;
 
-/// Returns a page of this group's leases and transaction op ids (idempotency keys) to the group
-/// that replaces it in a keyspace alter.
+/// Returns a page of this group's leases and transaction op ids to the group that replaces it in a
+/// keyspace alter.
 ///
 /// This needs no read index: any applied state is a prefix of the log, and a state that is sealed
 /// (closed to writes) in the requested round of the alter is final for that round.

@@ -1,9 +1,9 @@
 //! Serves the requests that backups and restores send to a leader.
 //!
 //! A restore delivers versions in the same way as another zone replicates its writes. They are
-//! numbered without gaps under their own writer id (an incarnation), so a duplicate is applied only
-//! once. Each version keeps the zone and the time of its original write. `kv` sends the versions to
-//! each zone of an `async` keyspace.
+//! numbered without gaps under their own incarnation, so a duplicate is applied only once. Each
+//! version keeps the zone and the time of its original write. `kv` sends the versions to each zone
+//! of an `async` keyspace.
 //!
 //! Backup pages are read from a snapshot of the keyspace in `reads::backup_delta`. A restored
 //! keyspace gets its name in `control::keyspace_restore`.

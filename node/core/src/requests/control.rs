@@ -1,5 +1,5 @@
-//! Serves requests at the leader of the control group, which stores the catalog (the cluster's
-//! metadata). Most become one entry of its log.
+//! Serves requests at the leader of the control group, which stores the catalog. Most become one
+//! entry of its log.
 
 use rand::Rng;
 
@@ -67,8 +67,7 @@ impl Core {
         self.propose_control_op(routed, ControlOp::Keyspace { change, nonce });
     }
 
-    /// Proposes a change to the cluster metadata (the catalog) at the leader of the control group,
-    /// which stores it.
+    /// Proposes a change to the catalog at the leader of the control group, which stores it.
     pub(crate) fn propose_control_op(&mut self, routed: &RoutedRequest, op: ControlOp) {
         self.with_proposer(GroupId::CONTROL, |proposer, node, tracker| {
             if let Some(ticket) = tracker.register_request(routed, WaitReason::Control) {

@@ -1,5 +1,5 @@
-//! Sends and serves internal requests, which a core (one of a node's state machine threads) makes
-//! on its own behalf rather than for a client.
+//! Sends and serves internal requests, which a core makes on its own behalf rather than for a
+//! client.
 //!
 //! A request goes to a group that this core leads, or through the leader's node to another core.
 //! Every request that expects a response has a deadline and completes exactly once, at the deadline
@@ -91,8 +91,8 @@ impl Core {
         }
     }
 
-    /// Sends a request of a shard's Raft group to the control group, which stores the catalog (the
-    /// cluster metadata). The response is ignored, because the result appears in the catalog.
+    /// Sends a request of a shard's Raft group to the control group, which stores the catalog. The
+    /// response is ignored, because the result appears in the catalog.
     ///
     /// Core 0 of a node knows the control group's leader. The other cores try the other nodes
     /// round-robin, selected by `attempt`, or their own node if it is the only one.
@@ -125,9 +125,8 @@ impl Core {
         self.tracker.send_request(&self.node, node, request, waiter);
     }
 
-    /// Asks the control group for a new incarnation (the id under which a group numbers its
-    /// writes), if group `id` is quarantined because its store was rolled back and a request is
-    /// due.
+    /// Asks the control group for a new incarnation, if group `id` is quarantined because its store
+    /// was rolled back and a request is due.
     pub(crate) fn request_incarnation(&mut self, id: GroupId) {
         let Some((incarnation, attempt)) = self
             .groups
@@ -145,8 +144,7 @@ impl Core {
     }
 
     /// Serves an internal request that needs no leader, because it addresses this node's own
-    /// replicas or mirrors (read-only copies of `snapshot` keyspaces). Returns any other request
-    /// unchanged.
+    /// replicas or mirrors. Returns any other request unchanged.
     pub(super) fn handle_internal_on_node(
         &mut self,
         from: Requester,

@@ -60,8 +60,7 @@ impl Core {
     }
 
     /// Serves a request that is addressed to this node or, unless `forward_to_home` is set, to one
-    /// of its mirrors (read-only copies of `snapshot` keyspaces). Returns any other request for
-    /// routing to its group.
+    /// of its mirrors. Returns any other request for routing to its group.
     fn handle_on_node(
         &mut self,
         from: Requester,
@@ -210,9 +209,8 @@ impl Core {
         }
     }
 
-    /// Serves a read from the view (a read-only snapshot of a keyspace) `id`, of which this core
-    /// holds a shard open. If disk space is low, a backup's view is dropped, because it keeps old
-    /// versions on disk.
+    /// Serves a read from the view `id`, of which this core holds a shard open. If disk space is
+    /// low, a backup's view is dropped, because it keeps old versions on disk.
     fn read_view(&mut self, routed: &RoutedRequest, read: Read, id: u64) {
         if matches!(read.query, Query::BackupDelta(_)) {
             if self.members.is_low_on_disk(&self.node) {

@@ -13,9 +13,8 @@
 //! with its op id waits for the same decision again. `transactions::write_level` has the write levels of
 //! transactions.
 //!
-//! Outcomes first pass the view barrier, which delays responses while a snapshot of several shards
-//! (a view) is being opened. A view therefore never exposes a write that an older view still
-//! delays.
+//! Outcomes first pass the view barrier, which delays responses while a view is being opened. A
+//! view therefore never exposes a write that an older view still delays.
 //!
 //! Operations that wrote nothing and lease operations do not wait. Neither does sending a
 //! transaction's decision to its other shards, which would stay locked meanwhile. If fewer zones

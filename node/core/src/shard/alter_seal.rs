@@ -5,8 +5,8 @@
 //! from other zones. Its leases are frozen so that the successor can adopt them (`handover`). If
 //! the successor will not renew the leases, sealing deletes their attached keys.
 //!
-//! Each attempt to seal is a *round*, identified by the revision of the catalog (the cluster
-//! metadata) at which it started.
+//! Each attempt to seal is a *round*, identified by the revision of the catalog at which it
+//! started.
 //!
 //! Invariant: once [`Shard::final_vector`] returns a vector, the shard's own sequence number does
 //! not increase while the shard stays sealed. Only a catalog revision later than the sealing round
@@ -72,7 +72,7 @@ impl Applier<'_, '_, '_> {
     }
 
     /// Reopens the shard to client writes, unless the alter's attempt that sealed it started at or
-    /// after `revision` of the catalog (the cluster metadata).
+    /// after `revision` of the catalog.
     pub(super) const fn unseal(&mut self, revision: u64) {
         if revision > self.meta.sealed_round {
             self.meta.sealed_round = 0;

@@ -38,7 +38,7 @@ pub(super) struct Applier<'s, 'w, 'e> {
     pub(super) watermarks: &'s mut LowWatermarks,
     pub(super) work: &'w mut WriteWorkspace<'e>,
     pub(super) applied: EntryResults,
-    /// The op ids (idempotency keys) that this log entry has recorded so far, with their results.
+    /// The op ids that this log entry has recorded so far, with their results.
     pub(super) new_op_ids: LogEntryOps,
 }
 
@@ -82,8 +82,7 @@ impl<'s, 'w, 'e> Applier<'s, 'w, 'e> {
         }
     }
 
-    /// Stores the op ids (idempotency keys) that the log entry recorded, and returns the entry's
-    /// results.
+    /// Stores the op ids that the log entry recorded, and returns the entry's results.
     pub(super) fn finish(self) -> EntryResults {
         if !self.new_op_ids.operations.is_empty() {
             let store_key = LogEntryOpsKey::encode(self.prefix, self.header.index);
@@ -111,9 +110,8 @@ impl<'s, 'w, 'e> Applier<'s, 'w, 'e> {
         ))
     }
 
-    /// Adds an effect (a committed write) to the outbox, from which it is replicated to other
-    /// zones, and to the entry's results. The sequence number of its id `dot` must already be
-    /// allocated.
+    /// Adds an effect to the outbox, from which it is replicated to other zones, and to the entry's
+    /// results. The sequence number of its id `dot` must already be allocated.
     pub(super) fn emit_effect(&mut self, dot: Dot, effect: Effect) -> Result<(), Error> {
         self.append_to_outbox(dot, &effect);
         self.log_transaction_write(dot, &effect)?;

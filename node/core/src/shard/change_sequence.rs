@@ -1,9 +1,9 @@
 //! Assigns consecutive numbers to a shard's changes. A watcher's position in the shard is such a
 //! number.
 //!
-//! Every write that is added to the outbox (the replication backlog), whether made locally or
-//! received from another zone, gets the next number. So does every version that expires. Apply is a
-//! function of (state, entry), so a change has the same number on every replica.
+//! Every write that is added to the outbox, whether made locally or received from another zone,
+//! gets the next number. So does every version that expires. Apply is a function of (state, entry),
+//! so a change has the same number on every replica.
 //!
 //! Invariant: each number in `(changes_floor, changes]` appears in exactly one record, either in
 //! the outbox or under a [`LocalChangeKey`](crate::store::keys::ChangeKey).

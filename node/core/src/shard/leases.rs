@@ -60,8 +60,7 @@ pub(super) fn token_at(
     Ok(lease::fencing_token(epoch, counter).max(floor.saturating_add(counter)))
 }
 
-/// Returns every key that is attached to a lease, with the op ids (idempotency keys) of the writes
-/// that attached it.
+/// Returns every key that is attached to a lease, with the op ids of the writes that attached it.
 pub(crate) fn all_attached_keys(
     read: &dyn Read,
     prefix: ShardPrefix,

@@ -11,8 +11,7 @@
 //!
 //! Invariants:
 //! * a sequence number is consumed exactly when a write takes effect, and the writes of one
-//!   incarnation (the id under which a zone numbers them) are applied in order and without gaps
-//!   (protocol rule 8);
+//!   incarnation are applied in order and without gaps (protocol rule 8);
 //! * all changes of an entry go into one [`WriteWorkspace`] (a buffer of pending store writes), so a
 //!   batch contains either all of them or none;
 //! * each log index is applied once: an entry at or below `ShardMeta`'s applied index changes
@@ -84,8 +83,8 @@ pub struct Shard {
     op_index: OpIdIndex,
     watermarks: LowWatermarks,
     injected_bugs: InjectedBugs,
-    /// Op ids (idempotency keys) recorded at or below this log index are treated as unknown. It is
-    /// 0 unless a test injects a bug.
+    /// Op ids recorded at or below this log index are treated as unknown. It is 0 unless a test
+    /// injects a bug.
     op_ids_lost_through: u64,
 }
 
@@ -97,14 +96,12 @@ pub struct EntryResults {
     /// The committed writes that were queued for replication to other zones, in order, each with
     /// its unique id.
     pub effects: Vec<(Dot, Effect)>,
-    /// The incarnations (the ids under which zones number their writes) whose replicated writes
-    /// were rejected because of a gap or a running anti-entropy round. These writes must be
-    /// requested again.
+    /// The incarnations whose replicated writes were rejected because of a gap or a running
+    /// anti-entropy round. These writes must be requested again.
     pub rewind_incarnations: Vec<Incarnation>,
     /// Whether an anti-entropy round started or ended.
     pub anti_entropy_changed: bool,
-    /// Whether the group switched to a new incarnation (the id under which it numbers its writes)
-    /// after its store was rolled back.
+    /// Whether the group switched to a new incarnation after its store was rolled back.
     pub reincarnated: bool,
     /// The outcome of each single-shard transaction and of each two-phase commit step (prepare,
     /// decision or resolution).
@@ -117,7 +114,7 @@ pub struct EntryResults {
     pub leases: Vec<(ProposalWaiter, LeaseOutcome)>,
     /// The leases that were granted or ended, in order.
     pub lease_changes: Vec<LeaseChange>,
-    /// The op ids (idempotency keys) of the writes whose versions expired.
+    /// The op ids of the writes whose versions expired.
     pub expired_op_ids: Vec<OpId>,
 }
 
@@ -181,8 +178,7 @@ impl Shard {
         &self.meta
     }
 
-    /// Records that the Raft group's members were changed to match this revision of the catalog
-    /// (the cluster metadata).
+    /// Records that the Raft group's members were changed to match this revision of the catalog.
     pub(crate) fn record_membership_change(&mut self, revision: u64) {
         self.meta.members_revision = self.meta.members_revision.max(revision);
     }
@@ -234,8 +230,8 @@ impl Shard {
         self.meta.applied = self.meta.applied.max(index);
     }
 
-    /// Adds the shard's metadata to the pending store writes in `work`. Call this once per turn
-    /// (one iteration of the event loop), after applying the turn's entries.
+    /// Adds the shard's metadata to the pending store writes in `work`. Call this once per turn,
+    /// after applying the turn's entries.
     pub fn save(&self, work: &mut WriteWorkspace<'_>) {
         work.put(
             ShardMetaKey::encode(self.group),

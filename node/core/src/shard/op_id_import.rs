@@ -1,5 +1,5 @@
-//! Stores pages of op id (idempotency key) records that another group has sent, in an anti-entropy
-//! round or in the handover of an alter.
+//! Stores pages of op id records that another group has sent, in an anti-entropy round or in the
+//! handover of an alter.
 //!
 //! A replicated write carries its op id, but not its result. If the result arrives later, it is
 //! stored as a second record of that op id, because updating the first would rewrite the records of

@@ -1,4 +1,4 @@
-//! An in-memory index from an op id (a write's idempotency key) to the log entry that recorded it.
+//! An in-memory index from an op id to the log entry that recorded it.
 //!
 //! Op id records are stored per log entry, in arrival order, which adds almost no cost to a write.
 //! This index finds the entry that contains a given op id. Almost every write has a new op id, and
@@ -35,7 +35,7 @@ const SEGMENT_IDS_MAX: usize = 1 << 18;
 /// The fingerprint of an unused slot.
 const EMPTY: u16 = 0;
 
-/// Maps an op id (a write's idempotency key) to the log entries that may have recorded it.
+/// Maps an op id to the log entries that may have recorded it.
 #[derive(Clone, Debug, Default)]
 pub(super) struct OpIdIndex {
     segments: VecDeque<OpIdSegment>,

@@ -1,5 +1,5 @@
-//! Deduplicates retries by op id (a client's timestamped idempotency key), so that an operation
-//! takes effect at most once (protocol rule 16).
+//! Deduplicates retries by op id, so that an operation takes effect at most once (protocol rule
+//! 16).
 //!
 //! The op ids that one log entry records are stored together, with their results, in one *order
 //! record* (`OpOrder`). The *op id floor* is the oldest timestamp for which retries are recognized.
@@ -62,7 +62,7 @@ impl Applier<'_, '_, '_> {
         Ok((op_id.stamp_ms < floor_ms).then_some(WriteOutcome::OutcomeUnknown))
     }
 
-    /// Returns whether an op id (idempotency key) received from another group should be recorded.
+    /// Returns whether an op id received from another group should be recorded.
     ///
     /// An op id with a timestamp below the eviction floor is not needed, because its retries are
     /// rejected anyway. If an operation was applied in two zones, retries get the result that was
@@ -111,8 +111,8 @@ impl Applier<'_, '_, '_> {
         first_index.max(self.meta.op_first_index)..self.header.index
     }
 
-    /// Records an operation's result under its op id (idempotency key): adds it to the results that
-    /// are stored for the current log entry, and to the in-memory index.
+    /// Records an operation's result under its op id: adds it to the results that are stored for
+    /// the current log entry, and to the in-memory index.
     pub(super) fn record_op_id(&mut self, op_id: OpId, operation: OpIdRecord) {
         if self.meta.op_count == 0 {
             self.meta.op_first_index = self.header.index;
@@ -159,9 +159,8 @@ impl Applier<'_, '_, '_> {
         Ok(())
     }
 
-    /// Evicts the op ids (idempotency keys) recorded by log entries up to `through_index`, oldest
-    /// first. Raises the op id floor, below which retries get `OUTCOME_UNKNOWN`, above their
-    /// timestamps.
+    /// Evicts the op ids recorded by log entries up to `through_index`, oldest first. Raises the op
+    /// id floor, below which retries get `OUTCOME_UNKNOWN`, above their timestamps.
     ///
     /// One call handles at most [`OP_ID_EVICTIONS_MAX`] entries.
     pub(super) fn evict_op_ids(&mut self, through_index: u64, floor_ms: u64) -> Result<(), Error> {
@@ -199,9 +198,9 @@ impl Applier<'_, '_, '_> {
 }
 
 impl Shard {
-    /// Returns the timestamp that new op ids (idempotency keys) must exceed. It is the maximum of
-    /// the timestamps of all op ids loaded or recorded since the shard was opened, and of the
-    /// thresholds below which the shard cannot recognize retries.
+    /// Returns the timestamp that new op ids must exceed. It is the maximum of the timestamps of
+    /// all op ids loaded or recorded since the shard was opened, and of the thresholds below which
+    /// the shard cannot recognize retries.
     pub fn max_op_id_time_ms(&self) -> u64 {
         let floor_ms = self
             .meta
@@ -248,8 +247,7 @@ fn most_complete(
     Ok(first)
 }
 
-/// Returns the stored result of an operation, if the log entry at `index` recorded its op id
-/// (idempotency key).
+/// Returns the stored result of an operation, if the log entry at `index` recorded its op id.
 fn read_op_id_record(
     read: &dyn Read,
     prefix: ShardPrefix,
@@ -266,8 +264,7 @@ fn read_op_id_record(
 }
 
 /// Returns the store key and the encoded order record of the log entry at `index`, which lists the
-/// op ids (idempotency keys) that the entry recorded. The entry must have op ids that are not
-/// evicted yet.
+/// op ids that the entry recorded. The entry must have op ids that are not evicted yet.
 pub(super) fn load_order_record(
     read: &dyn Read,
     prefix: ShardPrefix,
@@ -284,7 +281,7 @@ pub(super) fn load_order_record(
     Ok((store_key, record))
 }
 
-/// The limits that determine which op ids (idempotency keys) a leader may evict.
+/// The limits that determine which op ids a leader may evict.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OpIdEvictionLimits {
     /// The number of op ids to retain. The oldest ones in excess of it are evicted.

@@ -1,5 +1,5 @@
-//! Determines the result that is stored with a write's op id (idempotency key), and the result that
-//! a retry of the write returns.
+//! Determines the result that is stored with a write's op id, and the result that a retry of the
+//! write returns.
 //!
 //! Invariant: a retry returns the result of the first attempt, or no result. It never derives one
 //! from the key's current value, which later writes may have changed.

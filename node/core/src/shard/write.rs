@@ -1,5 +1,5 @@
-//! Applies a client's put or delete: checks its conditions and, if they hold, assigns it a dot (a
-//! unique write id) and stores it.
+//! Applies a client's put or delete: checks its conditions and, if they hold, assigns it a dot and
+//! stores it.
 
 use std::borrow::Cow;
 
@@ -163,8 +163,7 @@ impl Applier<'_, '_, '_> {
         Ok(replaced)
     }
 
-    /// Builds the effect (the record that is applied here and replicated to other zones) of a write
-    /// to a key whose siblings are `set`.
+    /// Builds the effect of a write to a key whose siblings are `set`.
     ///
     /// If the write was planned before other writes arrived and can no longer be applied, the
     /// effect changes nothing.
@@ -251,7 +250,7 @@ impl Applier<'_, '_, '_> {
         replaced
     }
 
-    /// Returns the dot (the unique write id) that the next write will get, without allocating it.
+    /// Returns the dot that the next write will get, without allocating it.
     pub(super) fn peek_dot(&self) -> Dot {
         let own = self.meta.incarnation;
         Dot::new(own, self.meta.received.get(own).saturating_add(1))
@@ -269,8 +268,8 @@ impl Applier<'_, '_, '_> {
         dot
     }
 
-    /// Applies an effect (a committed write) to its key and queues it for replication to other
-    /// zones. Returns the causal context that the writer can use for its next write.
+    /// Applies an effect to its key and queues it for replication to other zones. Returns the
+    /// causal context that the writer can use for its next write.
     ///
     /// The write's id `dot` must be the next in its writer's sequence, and must already be in the
     /// shard's `received` version vector.
@@ -382,7 +381,7 @@ pub(super) fn condition_holds(
     }
 }
 
-/// Returns the sibling that a committed write (an effect) with the id `dot` adds to its key.
+/// Returns the sibling that an effect with the id `dot` adds to its key.
 fn to_sibling(dot: Dot, effect: &Effect) -> Sibling {
     Sibling {
         dot,

@@ -1,5 +1,4 @@
-//! The metadata of a shard. It is stored in one record, which is written once per turn (iteration
-//! of the event loop).
+//! The metadata of a shard. It is stored in one record, which is written once per turn.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,8 +11,7 @@ use crate::catalog::feature_level::FeatureLevel;
 
 /// The state of a shard, apart from its per-key records.
 ///
-/// Writes are numbered per *incarnation*, the id under which one zone's Raft group counts its
-/// writes. The *outbox* retains committed writes (*effects*) for replication to other zones.
+/// Writes are numbered per incarnation.
 ///
 /// Invariants:
 /// * `outbox_floor` ≤ `received`. For each incarnation, the outbox holds exactly the effects
@@ -33,28 +31,24 @@ pub struct ShardMeta {
     /// or rolls back its data.
     pub incarnation: Incarnation,
     /// The version vector of the writes that this shard has received (V in protocol rule 9). For
-    /// each incarnation (the id under which a group numbers its writes), including this group's
-    /// own, it has the counter up to which all writes were received.
+    /// each incarnation, including this group's own, it has the counter up to which all writes were
+    /// received.
     pub received: VersionVector,
     /// A version vector that covers the causal context of every key record that was
     /// garbage-collected, here or in another zone before anti-entropy with it. It is an upper bound
     /// on the context of a key that has no record.
     pub dropped: VersionVector,
-    /// The version vector of the writes that have been trimmed from the outbox (the backlog kept
-    /// for replication to other zones).
+    /// The version vector of the writes that have been trimmed from the outbox.
     pub outbox_floor: VersionVector,
-    /// The size of the writes in the outbox (the backlog kept for replication to other zones).
+    /// The size of the writes in the outbox.
     pub outbox_bytes: u64,
-    /// The total bytes appended to and trimmed from the outbox (the replication backlog), for each
-    /// incarnation (the id under which a group numbers its writes).
+    /// The total bytes appended to and trimmed from the outbox, for each incarnation.
     pub outbox_totals: BTreeMap<Incarnation, OutboxBytes>,
-    /// The shard no longer retains the op ids (idempotency keys of writes) whose timestamp is below
-    /// this value.
+    /// The shard no longer retains the op ids whose timestamp is below this value.
     pub op_floor_ms: u64,
-    /// The number of op ids (idempotency keys of writes) that the shard retains to detect retries.
+    /// The number of op ids that the shard retains to detect retries.
     pub op_count: u64,
-    /// A lower bound on the index of the log entries whose op ids (idempotency keys of writes) are
-    /// still retained.
+    /// A lower bound on the index of the log entries whose op ids are still retained.
     pub op_first_index: u64,
     /// The number of keys with a live version.
     pub keys: u64,
@@ -73,10 +67,10 @@ pub struct ShardMeta {
     /// Set if the node's store is an outdated copy, such as a restored file backup (protocol rule
     /// 5). The value is the group's own write counter at the time that the copy was opened. The
     /// group then rejects client writes and takes no part in replication until it has a new
-    /// incarnation (id under which it numbers its writes).
+    /// incarnation.
     pub quarantined: Option<u64>,
-    /// The writer ids (incarnations) that this group used in the dots of its writes before it got
-    /// its current one. It never uses them again.
+    /// The incarnations that this group used in the dots of its writes before it got its current
+    /// one. It never uses them again.
     pub former_incarnations: BTreeSet<Incarnation>,
     /// The sequence number of the last change to a key that this group has applied, whichever zone
     /// made it. A watch uses these numbers as its position.
@@ -96,28 +90,26 @@ pub struct ShardMeta {
     /// Set if the shard was created by promoting a mirror of a `snapshot` keyspace to be its home
     /// zone.
     pub promotion_base: Option<PromotedMirrorState>,
-    /// The feature level (the version number that enables new formats after an upgrade), according
-    /// to the group's log.
+    /// The feature level, according to the group's log.
     pub feature_level: FeatureLevel,
-    /// The revision of the catalog (the cluster metadata) that last changed the Raft group's
-    /// members. A leader never changes them based on an older revision. Stored from feature level 3
-    /// on.
+    /// The revision of the catalog that last changed the Raft group's members. A leader never
+    /// changes them based on an older revision. Stored from feature level 3 on.
     pub members_revision: u64,
     /// The state of the log of deleted keys. Stored from feature level 7 on.
     pub deletion_log: DeletionLogState,
     /// The conflict policy that writes observe, according to the group's log. Stored from feature
     /// level 9 on.
     pub conflict_policy: ConflictPolicy,
-    /// A counter increment whose op id (idempotency key) is unknown here and has a timestamp before
-    /// this time may have taken effect in a former home zone, before a mirror was promoted in its
-    /// place. Stored from feature level 9 on.
+    /// A counter increment whose op id is unknown here and has a timestamp before this time may
+    /// have taken effect in a former home zone, before a mirror was promoted in its place. Stored
+    /// from feature level 9 on.
     pub increment_floor_ms: u64,
     /// The time at which last-writer-wins was enabled, in milliseconds since 1970. No version
     /// became an LWW loser before then. Stored from feature level 10 on.
     pub lww_since_ms: u64,
-    /// An operation whose op id (idempotency key) is unknown here and has a timestamp before this
-    /// time may still have taken effect: on a disk that was lost, or after the copy from which this
-    /// store was restored had been made. Stored from feature level 10 on.
+    /// An operation whose op id is unknown here and has a timestamp before this time may still have
+    /// taken effect: on a disk that was lost, or after the copy from which this store was restored
+    /// had been made. Stored from feature level 10 on.
     pub ops_lost_before_ms: u64,
     /// The size of the live data. Stored from feature level 12 on.
     pub live_bytes: LiveBytes,
@@ -175,18 +167,18 @@ pub struct PromotedMirrorState {
     pub counts: RecoveredWriteCounts,
 }
 
-/// The bytes that have entered and left a shard's outbox (its replication backlog) since the group
-/// was created, for the writes of one incarnation (the id under which a group numbers its writes).
+/// The bytes that have entered and left a shard's outbox since the group was created, for the
+/// writes of one incarnation.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OutboxBytes {
-    /// The total bytes of writes appended to the outbox (the replication backlog).
+    /// The total bytes of writes appended to the outbox.
     pub appended: u64,
-    /// The total bytes of writes trimmed from the outbox (the replication backlog).
+    /// The total bytes of writes trimmed from the outbox.
     pub trimmed: u64,
 }
 
 impl OutboxBytes {
-    /// Returns the bytes of writes that are currently in the outbox (the replication backlog).
+    /// Returns the bytes of writes that are currently in the outbox.
     pub const fn retained(self) -> u64 {
         self.appended.saturating_sub(self.trimmed)
     }
@@ -242,9 +234,9 @@ impl ShardMeta {
         }
     }
 
-    /// Returns the timestamp from which the shard has the op id (idempotency key) of every
-    /// operation that it applied. For an older operation with an unknown op id, the shard cannot
-    /// determine whether it took effect.
+    /// Returns the timestamp from which the shard has the op id of every operation that it applied.
+    /// For an older operation with an unknown op id, the shard cannot determine whether it took
+    /// effect.
     pub(crate) fn op_ids_complete_since_ms(&self) -> u64 {
         self.op_floor_ms.max(self.ops_lost_before_ms)
     }

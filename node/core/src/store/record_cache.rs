@@ -2,9 +2,8 @@
 //! of a key).
 //!
 //! Every write of a key first reads its record, and a record that has been flushed to disk must be
-//! looked up in several SST files. The cache keeps the records that each turn (iteration of the
-//! event loop) writes, up to its capacity. A miss falls back to the engine, so results do not
-//! depend on the cache's contents.
+//! looked up in several SST files. The cache keeps the records that each turn writes, up to its
+//! capacity. A miss falls back to the engine, so results do not depend on the cache's contents.
 //!
 //! Client reads do not populate the cache, and large records are not cached.
 //!
@@ -41,8 +40,7 @@ struct CachedRecord {
 
 type CacheSlot = Option<CachedRecord>;
 
-/// A bounded cache of the version records (the stored siblings of a key) that a core has recently
-/// written.
+/// A bounded cache of the version records that a core has recently written.
 #[derive(Debug, Default)]
 pub(crate) struct RecordCache {
     /// The sets of this set-associative cache. Their number is a power of two, or zero.

@@ -11,11 +11,11 @@ use crate::ids::ShardId;
 /// the transaction commits or aborts.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct TransactionIntent {
-    /// The timestamp in the transaction's op id (its idempotency key).
+    /// The timestamp in the transaction's op id.
     pub stamp_ms: u64,
     /// Identifies the transaction in the versions that it writes.
     pub tag: u128,
-    /// The transaction's anchor shard: the participant that stores the decision to commit.
+    /// The transaction's anchor shard.
     pub anchor: ShardId,
     /// The number of shards that the `then` branch writes. Before feature level `WRITTEN_PARTS`, it also
     /// counts those that are only read.
@@ -55,8 +55,7 @@ pub struct IntentWrite {
     pub expires_at_ms: Option<u64>,
 }
 
-/// The decision to commit a multi-shard transaction, as stored by the shard that coordinates it
-/// (its anchor shard).
+/// The decision to commit a multi-shard transaction, as stored by its anchor shard.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CommitDecision {
     /// Whether all of the transaction's comparisons held, which selects its `then` branch instead

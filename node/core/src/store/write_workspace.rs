@@ -1,5 +1,5 @@
-//! The buffer for the writes of one turn (iteration of a core's event loop). It is shared by all
-//! Raft groups of the core, and layered over the storage engine.
+//! The buffer for the writes of one turn. It is shared by all Raft groups of the core, and layered
+//! over the storage engine.
 //!
 //! Reads go through the buffer. A log entry that is being applied sees the writes of all earlier
 //! entries, whether they are already in the engine or belong to this turn. Its result therefore
@@ -29,8 +29,8 @@ use meridian_storage::{
 /// The callback that a scan calls with each key and record.
 type ScanVisitor<'v> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'v;
 
-/// Buffers the writes of one turn (iteration of the event loop) until they go to the storage engine
-/// as one batch. Reads see these writes on top of the engine's contents.
+/// Buffers the writes of one turn until they go to the storage engine as one batch. Reads see these
+/// writes on top of the engine's contents.
 pub struct WriteWorkspace<'a> {
     engine: &'a dyn Read,
     /// The new record of each written key, or `None` if the key is deleted.

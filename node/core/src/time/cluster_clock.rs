@@ -286,11 +286,10 @@ fn median(mut all: Vec<ClockOffset>, reference: ClockOffset) -> Option<ClockOffs
 pub(crate) struct DriverClockState {
     /// Whether a majority of nodes has agreed on the wall clock. The server or simulator sets this.
     pub(crate) is_certain: bool,
-    /// The largest timestamp of any op id (idempotency key) in this core's shards. The server or
-    /// simulator reads this (see `time::op_id_clock`).
+    /// The largest timestamp of any op id in this core's shards. The server or simulator reads this
+    /// (see `time::op_id_clock`).
     pub(crate) stamp_ms: u64,
-    /// The timestamp that new op ids (idempotency keys) currently get. The server or simulator sets
-    /// this.
+    /// The timestamp that new op ids currently get. The server or simulator sets this.
     pub(crate) issued_ms: u64,
 }
 

@@ -1,5 +1,5 @@
-//! Time in the core, the deterministic state machine that runs a node's replicas. The core has no
-//! clock of its own: the server or the simulator passes the current time with each input.
+//! Time in the core. The core has no clock of its own: the server or the simulator passes the
+//! current time with each input.
 
 pub mod clock_sample;
 pub mod cluster_clock;

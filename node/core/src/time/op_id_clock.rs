@@ -1,5 +1,4 @@
-//! The clock that provides the timestamp (*stamp*) in each new op id, the idempotency key of a
-//! write.
+//! The clock that provides the timestamp (*stamp*) in each new op id.
 //!
 //! A shard that has discarded old op ids rejects every op id with a stamp below a bound, its
 //! *floor*. A new op id must therefore be stamped above the floors of all shards, regardless of the
@@ -15,41 +14,40 @@
 
 use crate::time::{MS, Now};
 
-/// The minimum time for which a shard keeps an op id (idempotency key), regardless of how many it
-/// has. It suffices for all nodes and clients to learn of the op id's timestamp: nodes exchange
-/// their largest timestamps once per second, and notify their clients immediately.
+/// The minimum time for which a shard keeps an op id, regardless of how many it has. It suffices
+/// for all nodes and clients to learn of the op id's timestamp: nodes exchange their largest
+/// timestamps once per second, and notify their clients immediately.
 pub const OP_ID_RETENTION_MS_MIN: u64 = 10_000;
 
-/// If the timestamps for new op ids (idempotency keys) jump forward by more than this, clients are
-/// notified immediately.
+/// If the timestamps for new op ids jump forward by more than this, clients are notified
+/// immediately.
 const JUMP_MS: u64 = 1_000;
 
 /// The largest op id timestamp to which the clock advances. A larger one would leave no range for
 /// later timestamps.
 const STAMP_MS_MAX: u64 = 1 << 62;
 
-/// The clock that timestamps op ids (idempotency keys): the largest such timestamp that a node has
-/// seen, advanced by the monotonic clock.
+/// The clock that timestamps op ids: the largest such timestamp that a node has seen, advanced by
+/// the monotonic clock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct OpIdClock {
     /// The offset to add to the monotonic time in milliseconds.
     pub offset_ms: u64,
 }
 
-/// The current time, together with the timestamp that new op ids (idempotency keys) get at that
-/// time.
+/// The current time, together with the timestamp that new op ids get at that time.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct OpIdClockReading {
     pub(crate) now: Now,
-    /// The timestamp that new op ids (idempotency keys) currently get.
+    /// The timestamp that new op ids currently get.
     pub(crate) stamp_ms: u64,
     /// Whether a majority of nodes has agreed on the wall clock.
     pub(crate) is_certain: bool,
 }
 
 impl OpIdClock {
-    /// Returns the timestamp for a new op id (idempotency key). The wall time in `now` must be the
-    /// one on which the cluster's clocks agree.
+    /// Returns the timestamp for a new op id. The wall time in `now` must be the one on which the
+    /// cluster's clocks agree.
     pub fn issue_ms(self, now: Now) -> u64 {
         now.wall_ms.max(self.seen_ms(now))
     }

@@ -26,7 +26,7 @@ pub(crate) enum WaitReason {
     /// Waits for a Raft read index of a group, to report to a replica that measures its staleness
     /// how far the group has progressed.
     StalenessProbe(GroupId),
-    /// Waits for the commit of a change to the catalog (the cluster's metadata).
+    /// Waits for the commit of a change to the catalog.
     Control,
     /// The response of another node. Holds the error to return if none arrives.
     Forwarded(Error),
@@ -37,11 +37,10 @@ pub(crate) enum WaitReason {
     /// number of zones.
     ShardLevel(GroupId, OpId, u16),
     /// Waits for a Raft read index that confirms that this node has led the group continuously, in
-    /// the given term, since it took its snapshot for a view (a keyspace-wide read snapshot).
+    /// the given term, since it took its snapshot for a view.
     ViewConfirm(GroupId, u64),
-    /// A request to snapshot a shard for the given view (keyspace-wide read snapshot) waits until
-    /// the group releases the write responses that it holds back for earlier views, because the
-    /// snapshot includes those writes.
+    /// A request to snapshot a shard for the given view waits until the group releases the write
+    /// responses that it holds back for earlier views, because the snapshot includes those writes.
     ViewPin(GroupId, u64),
     /// The commit of a lease acquisition in a group.
     LeaseAcquire(GroupId, Box<LeaseAcquire>),
@@ -112,19 +111,17 @@ pub(crate) enum InternalWait {
     /// The coordinating shard's answer to whether a transaction that is prepared in `group` has
     /// committed.
     Inquiry { group: GroupId, id: TransactionId },
-    /// A shard leader's response to the request to take its snapshot for a view (a keyspace-wide
-    /// read snapshot).
+    /// A shard leader's response to the request to take its snapshot for a view.
     ViewPin(ViewPinTarget),
-    /// A shard leader's confirmation that the snapshot that it took for a view (a keyspace-wide
-    /// read snapshot) is valid.
+    /// A shard leader's confirmation that the snapshot that it took for a view is valid.
     ViewConfirm { view: u64, shard: ShardId },
     /// The progress of a group that accepts writes, from which a replica of those writes computes
     /// its staleness.
     StalenessProbe(StalenessProbe),
     /// The response of one zone to a multi-zone read.
     ZoneRead(ZoneReadCall),
-    /// A page of the leases and op ids (idempotency keys) that the given group copies from an old
-    /// group that it replaces in a keyspace alter.
+    /// A page of the leases and op ids that the given group copies from an old group that it
+    /// replaces in a keyspace alter.
     Handover(GroupId, Box<HandoverRequest>),
     /// The response to a call that the mirroring of a keyspace requires.
     Mirror {
@@ -164,8 +161,7 @@ pub(crate) struct LevelCommit {
     pub(crate) otherwise: Vec<ShardId>,
 }
 
-/// The shard replica that was asked to take (pin) its snapshot for a view, a read snapshot of the
-/// entire keyspace.
+/// The shard replica that was asked to take (pin) its snapshot for a view.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ViewPinTarget {
     pub(crate) view: u64,
@@ -304,7 +300,7 @@ pub(crate) struct LeaseCheck {
 pub(crate) enum MirrorCall {
     /// Opens a read snapshot of the keyspace in the home zone, for the mirrors to copy.
     OpenView { started: Now },
-    /// Polls the home zone for its newest consistent snapshot (cut) of the keyspace.
+    /// Polls the home zone for its newest cut of the keyspace.
     Cut { sent_ns: u64 },
     /// Polls how far the primary replica of a mirrored shard has received the current snapshot.
     ShardProgress { shard: ShardId },
@@ -316,15 +312,13 @@ pub(crate) enum MirrorCall {
     PartnerPage { shard: ShardId, view: u64 },
     /// Queries another node of the mirror zone for its copy of the pointer.
     PeerPointer { node: NodeId, sent_ns: u64 },
-    /// Asks the node that coordinates this zone's mirror which snapshot (generation) the zone
-    /// serves.
+    /// Asks the node that coordinates this zone's mirror which generation the zone serves.
     Pointer { sent_ns: u64 },
-    /// Asks one node of a mirror zone which snapshot (generation) it serves.
+    /// Asks one node of a mirror zone which generation it serves.
     NodeGeneration { node: NodeId },
     /// Polls how much of a mirrored shard has been copied to the node that it is moving to.
     NextShardProgress { shard: ShardId, round: u64 },
-    /// Asks the node that will next coordinate this zone's mirror which snapshot (generation) it
-    /// serves.
+    /// Asks the node that will next coordinate this zone's mirror which generation it serves.
     NextHolder { round: u64 },
 }
 

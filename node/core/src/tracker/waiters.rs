@@ -115,8 +115,8 @@ pub(crate) struct WaiterTable {
 }
 
 impl WaiterTable {
-    /// Creates an empty table. The first ticket (id of a waiting request) is derived from the
-    /// random `boot_id`, so that tickets differ between two starts of a core.
+    /// Creates an empty table. The first ticket is derived from the random `boot_id`, so that
+    /// tickets differ between two starts of a core.
     pub(crate) const fn new(boot_id: u64) -> Self {
         Self {
             by_ticket: BTreeMap::new(),
@@ -124,7 +124,7 @@ impl WaiterTable {
         }
     }
 
-    /// Adds a waiting request and returns the id (ticket) assigned to it. Returns the waiter as the
+    /// Adds a waiting request and returns the ticket assigned to it. Returns the waiter as the
     /// error if the table is full.
     pub(crate) fn try_add(&mut self, waiter: Waiter) -> Result<RequestId, Box<Waiter>> {
         if self.by_ticket.len() >= WAITERS_MAX {
@@ -133,8 +133,7 @@ impl WaiterTable {
         Ok(self.add(waiter))
     }
 
-    /// Adds a waiting request and returns the id (ticket) assigned to it, even if the table is
-    /// full.
+    /// Adds a waiting request and returns the ticket assigned to it, even if the table is full.
     pub(super) fn add(&mut self, waiter: Waiter) -> RequestId {
         self.last_ticket = self.last_ticket.saturating_add(1);
         self.by_ticket.insert(RequestId(self.last_ticket), waiter);
@@ -149,7 +148,7 @@ impl WaiterTable {
         self.by_ticket.get(&ticket)
     }
 
-    /// Reinserts a request under its previous id (ticket), so that it continues to wait.
+    /// Reinserts a request under its previous ticket, so that it continues to wait.
     pub(crate) fn put_back(&mut self, ticket: RequestId, waiter: Waiter) {
         self.by_ticket.insert(ticket, waiter);
     }

@@ -55,8 +55,7 @@ use crate::transactions::attempts::CoordinatedAttempt;
 const PREPARE_REDIRECTS_MAX: u32 = 3;
 
 impl Core {
-    /// Handles a transaction that `zones` zones must have, at the leader of the shard that coordinates it
-    /// (its anchor shard).
+    /// Handles a transaction that `zones` zones must have, at the leader of its anchor shard.
     pub(crate) fn handle_transaction(
         &mut self,
         routed: RoutedRequest,
@@ -129,9 +128,9 @@ impl Core {
         });
     }
 
-    /// Returns whether an earlier attempt of the transaction with this op id (idempotency key) has
-    /// taken effect. If so, no participant needs to be contacted. The response comes from an entry
-    /// in the coordinating shard's log.
+    /// Returns whether an earlier attempt of the transaction with this op id has taken effect. If
+    /// so, no participant needs to be contacted. The response comes from an entry in the
+    /// coordinating shard's log.
     fn is_repeated_transaction(&self, group: GroupId, op_id: OpId) -> bool {
         let shard = self.groups.group(group).and_then(Group::shard);
         let known = shard.map(|shard| shard.has_op_id(&*self.node.engine, op_id));

@@ -1,6 +1,6 @@
-//! Completes multi-shard transactions independently of their coordinator. The anchor, the shard
-//! that stores a transaction's decision, delivers it to every participant, and a participant that
-//! receives no verdict queries the anchor.
+//! Completes multi-shard transactions independently of their coordinator. The anchor delivers a
+//! transaction's decision to every participant, and a participant that receives no verdict queries
+//! the anchor.
 //!
 //! * The leader of an anchor shard resends each stored decision, whichever leader made it, until
 //!   all participants have logged it. The decision is then removed.

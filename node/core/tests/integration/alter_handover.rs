@@ -1,5 +1,5 @@
-//! Tests that leases and the op ids (idempotency keys) of transactions survive an alter, such as a
-//! change of a keyspace's mode.
+//! Tests that leases and the op ids of transactions survive an alter, such as a change of a
+//! keyspace's mode.
 //!
 //! The cluster has three zones of one node, and messages are delivered without delay.
 

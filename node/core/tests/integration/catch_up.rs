@@ -1,7 +1,7 @@
 //! Tests for a zone that catches up after a network partition.
 //!
-//! The zone must receive the complete backlog. Each turn (iteration of the event loop) may merge
-//! only a small part of it, so that concurrent client requests are not delayed for long.
+//! The zone must receive the complete backlog. Each turn may merge only a small part of it, so that
+//! concurrent client requests are not delayed for long.
 
 use meridian_core::limits::MERGE_TURN_BYTES;
 
@@ -62,8 +62,8 @@ fn zone_accepts_and_replicates_writes_while_it_catches_up() {
     }
 }
 
-/// A zone of one node applies a proposal in the same turn (iteration of the event loop) that
-/// proposes it, so there is no work to defer to a later turn. See the `single_replica` tests.
+/// A zone of one node applies a proposal in the same turn that proposes it, so there is no work to
+/// defer to a later turn. See the `single_replica` tests.
 #[test]
 fn local_write_and_replicated_write_that_arrive_together_share_one_turn() {
     let mut world = SimulatedZones::new(1);

@@ -170,8 +170,8 @@ fn can_replace_a_disk(world: &SimulatedZones) -> bool {
     is_fully_replicated(&core.catalog(), &reports)
 }
 
-/// The cluster starts at the previous release's feature level (cluster version), as it does for the
-/// hour after an upgrade or for as long as no operator finishes the upgrade.
+/// The cluster starts at the previous release's feature level, as it does for the hour after an
+/// upgrade or for as long as no operator finishes the upgrade.
 #[test]
 fn two_node_zone_survives_each_disk_replacement_reported_as_safe_at_any_feature_level() {
     for lost in [0, 1] {

@@ -33,8 +33,7 @@ fn to_bytes(text: &str) -> Bytes {
     Bytes::copy_from_slice(text.as_bytes())
 }
 
-/// Builds a request to acquire a lease. Its op id (idempotency key) consists of the owner and the
-/// attempt number.
+/// Builds a request to acquire a lease. Its op id consists of the owner and the attempt number.
 fn attempt(name: &str, owner: u128, number: u64, wait: bool) -> LeaseAcquire {
     LeaseAcquire {
         keyspace: KeyspaceId::DEFAULT,

@@ -1,5 +1,5 @@
-//! Tests for a zone of one node that has lost its record of op ids (idempotency keys) and leases,
-//! because it lost its disk or restarted from an old copy of its store.
+//! Tests for a zone of one node that has lost its record of op ids and leases, because it lost its
+//! disk or restarted from an old copy of its store.
 //!
 //! Clients may still retry those operations or hold those leases. The cores use in-memory engines
 //! and simulated time.

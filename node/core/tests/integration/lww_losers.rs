@@ -1,5 +1,4 @@
-//! Tests for the retention of LWW losers, the siblings that a last-writer-wins keyspace hides from
-//! reads.
+//! Tests for the retention of LWW losers.
 //!
 //! A loser is kept for the configured period, counted from the time at which it lost the conflict.
 

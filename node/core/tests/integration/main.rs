@@ -1,5 +1,4 @@
-//! Integration tests that drive complete cores (the deterministic state machines that run a node's
-//! replicas) in simulated time.
+//! Integration tests that drive complete cores in simulated time.
 //!
 //! The tests share one binary, because each additional binary is compiled and linked separately.
 #![expect(

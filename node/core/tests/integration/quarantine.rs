@@ -59,7 +59,7 @@ fn rollback_loses_neither_replicated_writes_nor_writes_acknowledged_afterwards()
 }
 
 /// The restored copy of the store has all of the zone's own writes, so its group can keep numbering
-/// writes under the same id (incarnation).
+/// writes under the same incarnation.
 #[test]
 fn old_copy_that_is_missing_only_remote_writes_receives_them_again() {
     for extra_writes in [0, 200] {

@@ -1,5 +1,5 @@
-//! Tests for retiring (permanently removing) one of three zones: when the retirement is rejected,
-//! and how read-your-writes sessions behave afterwards.
+//! Tests for retiring one of three zones: when the retirement is rejected, and how read-your-writes
+//! sessions behave afterwards.
 
 use bytes::Bytes;
 use meridian_causal::{Dot, VersionVector};
@@ -14,8 +14,8 @@ use meridian_core::ids::GroupId;
 
 use crate::three_zones::{SimulatedZones, ZONES};
 
-/// The version vector counter with which the older release `9b32469` marked a retired (permanently
-/// removed) zone in session tokens.
+/// The version vector counter with which the older release `9b32469` marked a retired zone in
+/// session tokens.
 const RETIRED_MARKER: u64 = 1 << 48;
 
 fn healthy_cluster() -> SimulatedZones {
@@ -24,8 +24,8 @@ fn healthy_cluster() -> SimulatedZones {
     world
 }
 
-/// Returns the leader of the control group (the Raft group for cluster metadata), followed by the
-/// two other nodes. Each node is a zone of its own.
+/// Returns the leader of the control group, followed by the two other nodes. Each node is a zone of
+/// its own.
 fn nodes_leader_first(world: &mut SimulatedZones) -> [usize; ZONES] {
     let Some(Ok(Response::Groups(groups))) = world.request(0, Request::Local(LocalRequest::Groups))
     else {
@@ -128,8 +128,8 @@ fn failed_zone_can_be_retired_after_five_seconds() {
     retire(&mut world, leader, zone, false).unwrap();
 }
 
-/// Returns a cluster whose third zone is retired (permanently removed), with the ids of that zone's
-/// last surviving write and of a write that was lost with the zone.
+/// Returns a cluster whose third zone is retired, with the ids of that zone's last surviving write
+/// and of a write that was lost with the zone.
 fn cluster_with_retired_zone() -> (SimulatedZones, Dot, Dot) {
     let mut world = healthy_cluster();
     let kept = world.write(2, "kept", "1").unwrap().dot;

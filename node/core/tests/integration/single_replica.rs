@@ -1,7 +1,7 @@
 //! Tests for Raft groups with a single replica.
 //!
-//! Such a group applies a write in the same turn (iteration of the event loop) that persists it.
-//! After a crash, either all of that turn's changes are on disk or none are.
+//! Such a group applies a write in the same turn that persists it. After a crash, either all of
+//! that turn's changes are on disk or none are.
 
 use std::ops::ControlFlow;
 

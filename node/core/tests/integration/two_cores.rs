@@ -1,5 +1,5 @@
-//! Tests a node that runs two cores (state machines that each own some of its shards) over one
-//! storage engine: a request from one core to a shard on the other core must get a response.
+//! Tests a node that runs two cores over one storage engine: a request from one core to a shard on
+//! the other core must get a response.
 
 use bytes::Bytes;
 use meridian_causal::{Content, OpId};

@@ -22,13 +22,12 @@ use crate::{
 /// The minimum size of a value that is stored in the value log (separate files for large values). A
 /// shorter value is cheaper to read with its record than separately.
 const VALUE_BYTES_MIN: usize = 4 << 10;
-/// The minimum total size of a write's new large values for them to go to the value log (separate
-/// files) rather than into RocksDB. The value log costs an extra fsync, and for fewer bytes the WAL
-/// is equally fast.
+/// The minimum total size of a write's new large values for them to go to the value log rather than
+/// into RocksDB. The value log costs an extra fsync, and for fewer bytes the WAL is equally fast.
 const WRITE_BYTES_MIN: usize = 32 << 10;
 /// The minimum total size of the copies of a write's only new value for it to go to the value log
-/// (separate files) rather than into RocksDB. A single client then waits for two fsyncs instead of
-/// one. From this size on, writing the copies to the WAL takes longer than the second fsync.
+/// rather than into RocksDB. A single client then waits for two fsyncs instead of one. From this
+/// size on, writing the copies to the WAL takes longer than the second fsync.
 const SINGLE_VALUE_BYTES_MIN: usize = 256 << 10;
 /// The size of each file that stores large values. Garbage-collecting a file temporarily needs up
 /// to this much free space.

@@ -12,7 +12,7 @@
 //! * A write is rejected with `DiskFull` before it has any effect, while there is still space for
 //!   RocksDB's background work (`free_space.rs`). If RocksDB itself runs out of space, the engine
 //!   is poisoned.
-//! * The directory stays locked until the engine and all of its views (snapshots) are dropped.
+//! * The directory stays locked until the engine and all of its views are dropped.
 
 mod background_threads;
 mod column_family;

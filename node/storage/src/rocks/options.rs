@@ -43,8 +43,8 @@ const RATE_LIMITER_FAIRNESS: i32 = 10;
 pub struct RocksOptions {
     /// The size of the block cache, which both column families share.
     pub block_cache_bytes: u64,
-    /// The size of one write buffer (memtable). Each column family can fill one buffer while up to
-    /// three wait to be flushed.
+    /// The size of one write buffer. Each column family can fill one buffer while up to three wait
+    /// to be flushed.
     pub write_buffer_bytes: u64,
     /// The WAL size above which the oldest write buffer is flushed. This bounds the replay at a
     /// restart.

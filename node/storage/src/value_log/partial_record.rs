@@ -123,8 +123,7 @@ impl PartialRecord {
     }
 }
 
-/// Fills `into` with the stand-in (placeholder) for an unreadable value: `0xff` bytes, then the
-/// value's checksum.
+/// Fills `into` with the stand-in for an unreadable value: `0xff` bytes, then the value's checksum.
 pub(super) fn write_stand_in(pointer: ValuePointer, into: &mut [u8]) {
     into.fill(0xff);
     write_checksum(pointer, into);

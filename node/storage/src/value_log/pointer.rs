@@ -59,8 +59,7 @@ pub(super) fn has_header(record: &[u8]) -> bool {
     record.first() == Some(&MARKER)
 }
 
-/// Encodes a record's pointer header (the list of its values that are in value files) into a buffer
-/// that has capacity for `inline_len` more bytes.
+/// Encodes a record's pointer header into a buffer that has capacity for `inline_len` more bytes.
 fn encode_header(externals: &[ExternalValue], inline_len: usize) -> Vec<u8> {
     let mut record =
         Vec::with_capacity(HEADER_PREFIX_BYTES + externals.len() * ENTRY_BYTES + inline_len);

@@ -20,8 +20,8 @@ use bytes::Bytes;
 
 use crate::{Batch, Op};
 
-/// Tracks the in-flight writes, and which records are unchanged since garbage collection (GC) began
-/// to move their values to another file.
+/// Tracks the in-flight writes, and which records are unchanged since garbage collection began to
+/// move their values to another file.
 #[derive(Debug, Default)]
 pub(super) struct RelocationTracker {
     state: Mutex<RelocationState>,

@@ -4,22 +4,22 @@
 //! The cluster has converged when all of these hold:
 //! * No client has a request in progress.
 //! * No change of the replication policy is in progress, the writes of home zones that a forced
-//!   failover replaced have been recovered, and every node has the same catalog (cluster metadata).
+//!   failover replaced have been recovered, and every node has the same catalog.
 //! * Every node runs the expected Raft groups. Each group has a leader, has applied all committed
 //!   entries, has no anti-entropy round in progress, and has no writes queued for other zones.
 //! * Every leader reports that every other zone has all of its writes.
 //! * Every zone has accepted one more write and served one more linearizable read for every shard.
 //! * No version is still due to expire.
 //! * No entry was applied since the status requests were sent.
-//! * Every Raft log has been raised to the newest feature level (cluster version).
+//! * Every Raft log has been raised to the newest feature level.
 //! * One more backup has completed, in runs that make backups.
 //!
 //! Failure to converge within the time limit is a liveness violation.
 //!
 //! Some runs converge twice, the first time with some links still cut (`partial_partition`).
-//! Some runs then skip hours, of which only a moment each is simulated, until every op id
-//! (idempotency key) has expired. Every zone must then accept writes to every shard again: however
-//! wrong the clocks were during the run, no shard may treat current op id timestamps as too old.
+//! Some runs then skip hours, of which only a moment each is simulated, until every op id has
+//! expired. Every zone must then accept writes to every shard again: however wrong the clocks were
+//! during the run, no shard may treat current op id timestamps as too old.
 
 mod convergence;
 mod probes;
@@ -98,10 +98,9 @@ type ZoneShard = (usize, u16);
 enum LivenessStage {
     #[default]
     Converging,
-    /// All clocks are advanced an hour at a time until every stored op id (idempotency key) has
-    /// expired.
+    /// All clocks are advanced an hour at a time until every stored op id has expired.
     ExpiringOpIds,
-    /// Every zone must accept writes once more, after all op ids (idempotency keys) have expired.
+    /// Every zone must accept writes once more, after all op ids have expired.
     FinalWrites,
 }
 
@@ -118,7 +117,7 @@ pub(super) struct LivenessState {
     phase: LivenessStage,
     /// For each zone and shard, the index in the operation history of the write that tests whether
     /// it accepts writes again. The first convergence check creates these. A write that is retried
-    /// for so long that its op id (idempotency key) expires is replaced by a new one.
+    /// for so long that its op id expires is replaced by a new one.
     test_writes: BTreeMap<ZoneShard, usize>,
     /// The number of writes created so far to test that the healed cluster accepts writes.
     test_write_count: u64,
@@ -137,7 +136,7 @@ impl LivenessState {
         (WORLD_CLIENT << 32) | self.sent
     }
 
-    /// Returns whether any Raft group has reported that it still stores op ids (idempotency keys).
+    /// Returns whether any Raft group has reported that it still stores op ids.
     fn has_op_ids(&self) -> bool {
         self.responses.values().any(|response| match response {
             Ok(Response::Groups(found)) => found.iter().any(|group| group.op_ids > 0),

@@ -49,8 +49,8 @@ pub enum ControlRequest {
         /// Whether a node that does not lead the control group has already forwarded the request.
         forwarded: bool,
     },
-    /// Requests a new incarnation (the id under which writes are numbered) for a group that has
-    /// quarantined itself because its store was rolled back. Sent only between cores.
+    /// Requests a new incarnation for a group that has quarantined itself because its store was
+    /// rolled back. Sent only between cores.
     Reincarnate {
         /// The group.
         group: GroupId,

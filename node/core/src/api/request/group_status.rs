@@ -73,7 +73,7 @@ pub struct GroupStatus {
     pub log_bytes: u64,
     /// The total size of the writes that the group keeps until the other zones have received them.
     pub outbox_bytes: u64,
-    /// The number of stored op ids (idempotency keys of past writes).
+    /// The number of stored op ids.
     pub op_ids: u64,
     /// Whether the shard is catching up by anti-entropy.
     pub in_anti_entropy: bool,

@@ -11,8 +11,7 @@ pub enum LocalRequest {
     Groups,
     /// Returns this core's report on which replicas are present.
     ReplicaHealth,
-    /// Opens a view: a read-only snapshot of all shards of a keyspace at one point in time. The
-    /// view covers only the shards of this zone.
+    /// Opens a view. The view covers only the shards of this zone.
     ViewOpen {
         /// The keyspace.
         keyspace: KeyspaceId,

@@ -99,8 +99,8 @@ impl Request {
         }
     }
 
-    /// Returns the lowest feature level (cluster-wide format version) that supports this request.
-    /// Nodes of earlier releases would not understand the request.
+    /// Returns the lowest feature level that supports this request. Nodes of earlier releases would
+    /// not understand the request.
     pub(crate) fn required_level(&self) -> FeatureLevel {
         match self {
             Self::Shard(request) => request.required_level(),

@@ -63,12 +63,12 @@ pub enum ReadLevel {
     /// Reads the current state of the local replica, however old it is. In a mirror zone, reads the
     /// snapshot that the zone serves.
     Eventual,
-    /// Reads exactly the given generation (numbered snapshot copy) of a mirror zone.
+    /// Reads exactly the given generation of a mirror zone.
     Mirror {
         /// The number of the snapshot copy in the mirror zone.
         generation: u64,
     },
-    /// Reads from a view (a point-in-time snapshot of the keyspace) that was opened earlier.
+    /// Reads from a view that was opened earlier.
     View {
         /// The id of the snapshot.
         id: u64,
@@ -178,8 +178,8 @@ pub enum Query {
         /// The first key of the page.
         from: Bytes,
     },
-    /// Reads the changes to one shard since an earlier backup. Valid only in a read from a view (an
-    /// open snapshot). Returns [`ReadResult::BackupDelta`](super::ReadResult::BackupDelta).
+    /// Reads the changes to one shard since an earlier backup. Valid only in a read from a view.
+    /// Returns [`ReadResult::BackupDelta`](super::ReadResult::BackupDelta).
     BackupDelta(BackupQuery),
     /// Counts the keys or the expiry times in one shard. Mirrors do not support this query, because
     /// they keep no counts. Returns [`ReadResult::Count`](super::ReadResult::Count).

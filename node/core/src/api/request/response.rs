@@ -46,9 +46,9 @@ pub enum Response {
     Groups(Vec<GroupStatus>),
     /// The transaction is committed.
     Transacted(Box<TransactionResult>),
-    /// The requested view (a point-in-time snapshot of the keyspace) is open.
+    /// The requested view is open.
     ViewOpened(ViewHandle),
-    /// The view (a point-in-time snapshot of the keyspace) is closed, or never existed.
+    /// The view is closed, or never existed.
     ViewClosed,
     /// A response that is sent only between cores, never to the server or simulator that runs them.
     Internal(Box<InternalResponse>),

@@ -19,7 +19,7 @@ pub struct Write {
     pub content: Content,
     /// The versions to replace, and the condition for the write.
     pub intent: WriteIntent,
-    /// The idempotency key, which makes retries take effect only once.
+    /// The op id, which makes retries take effect only once.
     pub op_id: OpId,
     /// The wall-clock time at which the version expires, in milliseconds since 1970.
     pub expires_at_ms: Option<u64>,

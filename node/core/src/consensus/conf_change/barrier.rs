@@ -45,8 +45,8 @@ impl Group {
         false
     }
 
-    /// Whether the group has the `target` members and the barrier (an empty entry after the last
-    /// membership change) is committed. Unlike `confirm_members`, this proposes nothing.
+    /// Whether the group has the `target` members and the barrier is committed. Unlike
+    /// `confirm_members`, this proposes nothing.
     pub(crate) fn has_confirmed_members(&self, target: &TargetMembers) -> bool {
         self.has_committed_in_term() && self.has_members(target) && self.is_barrier_committed()
     }

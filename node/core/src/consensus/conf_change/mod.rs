@@ -99,8 +99,7 @@ impl Group {
         !conf.voters.contains(&self.replica.0)
     }
 
-    /// Returns the feature level (the version of stored formats and behavior) up to which this
-    /// group's log has been raised.
+    /// Returns the feature level up to which this group's log has been raised.
     fn log_feature_level(&self) -> FeatureLevel {
         match &self.machine {
             StateMachine::Data(shard) => shard.meta().feature_level,

@@ -1,6 +1,6 @@
-//! Queues the effects (committed writes) received from other zones, and releases them to the log in
-//! small batches of merge operations. A client write therefore waits behind only a few of them,
-//! however many arrived together.
+//! Queues the effects received from other zones, and releases them to the log in small batches of
+//! merge operations. A client write therefore waits behind only a few of them, however many arrived
+//! together.
 //!
 //! Client operations are never delayed in favor of merges. In return, each event loop turn takes at
 //! least a given number of bytes of merges, and at least a multiple of the bytes that clients
@@ -8,8 +8,8 @@
 //!
 //! The queue has no size limit of its own. It is bounded by the send windows of the other zones.
 //!
-//! Invariants: the merges of one incarnation (the id under which a zone's group numbers its writes)
-//! keep their order, and the effects of one transaction are never split.
+//! Invariants: the merges of one incarnation keep their order, and the effects of one transaction
+//! are never split.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -19,17 +19,14 @@ use meridian_causal::Incarnation;
 use crate::api::write::Effect;
 use crate::log::command::Op;
 
-/// The effects (committed writes) that were received from other zones and are waiting to be
-/// proposed to the local log.
+/// The effects that were received from other zones and are waiting to be proposed to the local log.
 #[derive(Debug, Default)]
 pub(crate) struct MergeQueue {
-    /// The queued writes, oldest first, by incarnation (the id under which the originating group
-    /// numbered them). No list is empty.
+    /// The queued writes, oldest first, by incarnation. No list is empty.
     chunks: BTreeMap<Incarnation, VecDeque<EffectChunk>>,
 }
 
-/// A run of effects (writes replicated from another zone) with consecutive sequence numbers. Never
-/// empty.
+/// A run of effects with consecutive sequence numbers. Never empty.
 #[derive(Debug)]
 struct EffectChunk {
     /// The sequence number of the first write in the chunk.
@@ -59,8 +56,8 @@ impl MergeQueue {
     /// Removes about `bytes_max` bytes of the oldest queued writes, and returns them as merge
     /// operations.
     ///
-    /// The originating groups (incarnations) share the budget equally. Each contributes at least
-    /// one write, together with the rest of that write's transaction.
+    /// The incarnations share the budget equally. Each contributes at least one write, together
+    /// with the rest of that write's transaction.
     pub(crate) fn take(&mut self, bytes_max: usize) -> Vec<Op> {
         let share = bytes_max / self.chunks.len().max(1);
         let mut taken = Vec::new();

@@ -107,8 +107,8 @@ impl Proposer<'_> {
         Some(ticket)
     }
 
-    /// Queues a log entry which records that the group may have forgotten the op ids (idempotency
-    /// keys) of earlier operations. See [`Group::mark_op_ids_lost`].
+    /// Queues a log entry which records that the group may have forgotten the op ids of earlier
+    /// operations. See [`Group::mark_op_ids_lost`].
     pub(crate) fn mark_op_ids_lost(&mut self, op_id_time: OpIdClockReading) -> bool {
         self.group.mark_op_ids_lost(op_id_time)
     }

@@ -3,8 +3,7 @@
 //!
 //! A retry of such an operation may already have taken effect. Before the group accepts any write,
 //! it therefore logs a *loss marker* ([`Op::MarkOpIdsLost`]) with the timestamp up to which its
-//! record of op ids (the clients' idempotency keys) is incomplete. Forgotten leases are handled in
-//! `leader::leases::grace_period`.
+//! record of op ids is incomplete. Forgotten leases are handled in `leader::leases::grace_period`.
 
 use crate::catalog::feature_level::FeatureLevel;
 use crate::consensus::Group;
@@ -14,8 +13,8 @@ use crate::time::MS;
 use crate::time::op_id_clock::OpIdClockReading;
 
 /// Time after which a node can assume that it has received the clocks that the other nodes use to
-/// timestamp op ids (idempotency keys). Nodes send them once a second. The wait ends earlier if a
-/// majority of the nodes agrees on the time.
+/// timestamp op ids. Nodes send them once a second. The wait ends earlier if a majority of the
+/// nodes agrees on the time.
 const OP_ID_CLOCK_SYNC_MS: u64 = 2_000;
 
 impl Group {

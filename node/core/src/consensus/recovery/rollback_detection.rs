@@ -15,8 +15,7 @@ use meridian_causal::{Incarnation, ZoneId};
 use crate::consensus::{Group, StateMachine};
 use crate::time::Now;
 
-/// Minimum time between two requests of a rolled-back group for a new incarnation (the id under
-/// which it numbers its writes).
+/// Minimum time between two requests of a rolled-back group for a new incarnation.
 const REQUEST_INTERVAL_MS: u64 = 1_000;
 
 /// Maximum time after startup for which the group delays sending its own writes, while it waits for
@@ -43,8 +42,7 @@ pub(crate) struct RollbackDetector {
     /// Whether the store is known to be an old copy, for example because another zone has more of
     /// this group's writes than it could have received.
     pub(crate) is_rolled_back: bool,
-    /// The incarnation (the id under which the group numbers its writes) that the core must ask the
-    /// control group to replace.
+    /// The incarnation that the core must ask the control group to replace.
     to_replace: Option<Incarnation>,
     requested_at: Option<Now>,
     attempts: usize,
@@ -61,8 +59,8 @@ impl RollbackDetector {
         detector
     }
 
-    /// Creates a detector for a group that has just switched to a new incarnation (the id under
-    /// which it numbers its writes). No other zone has any writes with that id yet.
+    /// Creates a detector for a group that has just switched to a new incarnation. No other zone
+    /// has any writes with that id yet.
     pub(in crate::consensus) fn for_new_incarnation() -> Self {
         Self {
             start_counter: Some(0),

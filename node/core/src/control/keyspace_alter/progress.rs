@@ -135,9 +135,9 @@ pub(in crate::control) fn abandon_sealing(catalog: &mut Catalog, old: KeyspaceId
     }
 }
 
-/// Abandons the sealing rounds (the final, write-blocking stage) of all alters in progress, if
-/// raising the cluster to `level` enables the handover of op ids and leases to the new groups. A
-/// round therefore runs entirely with the handover or entirely without it.
+/// Abandons the sealing rounds of all alters in progress, if raising the cluster to `level` enables
+/// the handover of op ids and leases to the new groups. A round therefore runs entirely with the
+/// handover or entirely without it.
 pub(in crate::control) fn restart_rounds_for_handover(catalog: &mut Catalog, level: FeatureLevel) {
     if catalog.level >= FeatureLevel::HANDOVER || level < FeatureLevel::HANDOVER {
         return;

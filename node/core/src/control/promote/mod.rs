@@ -1,11 +1,10 @@
-//! Promotion: makes a mirror (a read-only copy of a `snapshot` keyspace) the home zone, without the
-//! cooperation of the old home zone (protocol rules 25 and 27).
+//! Promotion: makes a mirror the home zone, without the cooperation of the old home zone (protocol
+//! rules 25 and 27).
 //!
 //! Like a planned failover, a promotion creates a *successor* keyspace that replaces the old one,
 //! but its stages differ:
 //!
-//! 1. *Stopping.* The mirror's zone freezes the mirror and reports its generation (the number of
-//!    the snapshot that it serves).
+//! 1. *Stopping.* The mirror's zone freezes the mirror and reports its generation.
 //! 2. *Filling.* The successor's groups load that generation.
 //! 3. The name is transferred, which fences the old home zone. A node with this catalog no longer
 //!    serves the old keyspace as its home, and the old groups stop accepting writes as soon as they

@@ -1,12 +1,11 @@
 //! Tracks which attempts (the original request and its retries) to acquire a lease have been
 //! notified that the lease was granted.
 //!
-//! A client that misses the response retries with the same op id (idempotency key), through any
-//! node, and receives the same lease. The lease of an attempt whose client has disconnected may
-//! therefore be revoked only if no other attempt has received the grant.
+//! A client that misses the response retries with the same op id, through any node, and receives
+//! the same lease. The lease of an attempt whose client has disconnected may therefore be revoked
+//! only if no other attempt has received the grant.
 
-/// The attempts (the original request and its retries) to acquire a lease that have received its
-/// grant, as far as the leader knows.
+/// The attempts to acquire a lease that have received its grant, as far as the leader knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::leader) enum GrantRecipients {
     /// This leader granted the lease, and has not yet responded to the original request or any

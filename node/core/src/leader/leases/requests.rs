@@ -238,7 +238,7 @@ pub(crate) fn propose_acquire(
 
 impl NodeContext {
     /// Returns whether the stored lease was granted to this acquire request or to an earlier
-    /// attempt with the same op id (idempotency key).
+    /// attempt with the same op id.
     pub(crate) fn is_lease_owner(&self, group: GroupId, acquire: &LeaseAcquire) -> bool {
         let record = leases::load(&*self.engine, group.into(), &acquire.name);
         let record = self.ok_or_report(record).flatten();

@@ -128,8 +128,7 @@ impl Effect {
 pub enum Op {
     /// A client's put or delete.
     Write(WriteOp),
-    /// Merges consecutive effects (committed writes) that one group of another zone made (protocol
-    /// rule 8).
+    /// Merges consecutive effects that one group of another zone made (protocol rule 8).
     Merge {
         /// The id under which the originating group numbered these writes.
         incarnation: Incarnation,
@@ -139,8 +138,8 @@ pub enum Op {
         effects: Vec<Effect>,
     },
     /// Starts an anti-entropy round with the zone `source` (protocol rule 11). Until
-    /// [`Op::AntiEntropyEnd`], [`Op::Merge`] is ignored for the writers (incarnations) for which
-    /// the version vector `snapshot` is ahead of this shard.
+    /// [`Op::AntiEntropyEnd`], [`Op::Merge`] is ignored for the incarnations for which the version
+    /// vector `snapshot` is ahead of this shard.
     AntiEntropyBegin {
         /// The zone from which this shard catches up.
         source: ZoneId,
@@ -166,26 +165,26 @@ pub enum Op {
         /// Identifies the anti-entropy round.
         snapshot: VersionVector,
     },
-    /// Drops the writes at or below `through` from the outbox (the writes kept for replication to
-    /// other zones), because every zone has them or the outbox exceeds its bound.
+    /// Drops the writes at or below `through` from the outbox, because every zone has them or the
+    /// outbox exceeds its bound.
     TrimOutbox {
-        /// The last sequence number to drop, for each writer (incarnation).
+        /// The last sequence number to drop, for each incarnation.
         through: VersionVector,
     },
     /// Drops keys that contain only the listed tombstones, which every zone has received (protocol
     /// rule 13).
     DropTombstones {
-        /// Each key with the dots (write ids) of all its tombstones.
+        /// Each key with the dots of all its tombstones.
         keys: Vec<(Bytes, Vec<Dot>)>,
     },
-    /// Evicts the op ids (idempotency keys) that were recorded at or before the log index
-    /// `through_index`. The timestamp below which the shard rejects unknown op ids is first raised
-    /// to `floor_ms` (protocol rule 16).
+    /// Evicts the op ids that were recorded at or before the log index `through_index`. The
+    /// timestamp below which the shard rejects unknown op ids is first raised to `floor_ms`
+    /// (protocol rule 16).
     EvictOpIds {
-        /// The op ids (idempotency keys) that were recorded up to this log index are evicted.
+        /// The op ids that were recorded up to this log index are evicted.
         through_index: u64,
-        /// From now on, a write whose op id (idempotency key) is unknown and has a timestamp below
-        /// this gets `OUTCOME_UNKNOWN`.
+        /// From now on, a write whose op id is unknown and has a timestamp below this gets
+        /// `OUTCOME_UNKNOWN`.
         floor_ms: u64,
     },
     /// Records that this group's store was rolled back to an old copy. The group's writes after the
@@ -198,8 +197,8 @@ pub enum Op {
         /// The sequence number of the group's last write in the old copy of the store.
         resume: u64,
     },
-    /// Moves a group whose store was rolled back to the incarnation `new` (a new id under which it
-    /// numbers its writes), together with the writes that it has made since the rollback.
+    /// Moves a group whose store was rolled back to the incarnation `new`, together with the writes
+    /// that it has made since the rollback.
     TakeIncarnation {
         /// The id under which the group has numbered its writes so far. The operation has no effect
         /// if the group has a different one.
@@ -265,7 +264,7 @@ pub enum Op {
     /// Expires versions whose expiry time has passed according to the leader's clock (protocol rule
     /// 4).
     Expire {
-        /// Each key with the dots (write ids) of its expired versions.
+        /// Each key with the dots of its expired versions.
         keys: Vec<(Bytes, Vec<Dot>)>,
     },
     /// Relaxes `ack = all` to a quorum while `zones` are unreachable. An empty list restores it
@@ -275,16 +274,15 @@ pub enum Op {
         /// from every zone succeed without these.
         zones: Vec<ZoneId>,
     },
-    /// Adds op ids (idempotency keys) that the source zone of an anti-entropy round remembers and
-    /// this shard may not have. Has no effect unless the anti-entropy round `snapshot` is in
-    /// progress.
+    /// Adds op ids that the source zone of an anti-entropy round remembers and this shard may not
+    /// have. Has no effect unless the anti-entropy round `snapshot` is in progress.
     AntiEntropyOpIds {
         /// Identifies the anti-entropy round.
         snapshot: VersionVector,
-        /// The timestamp below which the source zone has evicted op ids (idempotency keys). From
-        /// now on, they count as evicted in this shard too.
+        /// The timestamp below which the source zone has evicted op ids. From now on, they count as
+        /// evicted in this shard too.
         floor_ms: u64,
-        /// Each op id (a 16-byte idempotency key) with the record of its operation's result.
+        /// Each op id with the record of its operation's result.
         operations: Vec<(Bytes, Bytes)>,
     },
     /// Records that the shard was created by promoting a mirror to home zone, and has all of the
@@ -295,8 +293,8 @@ pub enum Op {
         /// The version vector of the snapshot that the mirror served when it was promoted.
         base: VersionVector,
     },
-    /// Raises this log's feature level (the version number that enables new formats and behavior)
-    /// to the cluster's. Later entries are applied according to that level.
+    /// Raises this log's feature level to the cluster's. Later entries are applied according to
+    /// that level.
     RaiseLevel {
         /// The new feature level.
         level: FeatureLevel,
@@ -312,20 +310,20 @@ pub enum Op {
     /// Drops the siblings that lost under last-writer-wins and whose retention time has passed. Has
     /// no effect on other versions.
     DropLwwLosers {
-        /// Each key with the dots (write ids) of the versions to drop.
+        /// Each key with the dots of the versions to drop.
         keys: Vec<(Bytes, Vec<Dot>)>,
     },
     /// Starts the retention time of siblings that lost under last-writer-wins, once every zone has
     /// the winning version. Has no effect on other versions, or below feature level `AGREED_TIME`.
     MarkLwwLosers {
-        /// Each key with the dots (write ids) of its versions that lost under last-writer-wins.
+        /// Each key with the dots of its versions that lost under last-writer-wins.
         keys: Vec<(Bytes, Vec<Dot>)>,
     },
     /// Records that the group may have forgotten earlier operations, because they were executed on
     /// a lost disk or after this store was copied.
     MarkOpIdsLost {
-        /// From now on, a write whose op id (idempotency key) is unknown and has a timestamp before
-        /// this gets `OUTCOME_UNKNOWN`.
+        /// From now on, a write whose op id is unknown and has a timestamp before this gets
+        /// `OUTCOME_UNKNOWN`.
         before_ms: u64,
     },
     /// Advances the fencing of a permanently lost zone, which stops this shard from accepting that
@@ -343,9 +341,8 @@ pub enum Op {
         /// new groups.
         round: u64,
     },
-    /// Stores a page of transaction op ids (idempotency keys) and leases, copied from a group that
-    /// this one replaces in a keyspace alter (`shard::handover`). Requires feature level
-    /// `HANDOVER`.
+    /// Stores a page of transaction op ids and leases, copied from a group that this one replaces
+    /// in a keyspace alter (`shard::handover`). Requires feature level `HANDOVER`.
     Adopt(Box<AdoptHandoverOp>),
     /// Like [`Op::Decide`], but also stores the reads of the other shards with the transaction's op
     /// id, and tags its writes with the number of written shards. Requires feature level `STORED_RESULTS`.
@@ -419,7 +416,7 @@ pub struct WriteOp {
     pub content: Content,
     /// The versions that the write replaces, and its condition.
     pub intent: WriteIntent,
-    /// The idempotency key, which makes retries take effect only once.
+    /// The op id, which makes retries take effect only once.
     pub op_id: OpId,
     /// Absolute wall-clock milliseconds at which the version expires.
     pub expires_at_ms: Option<u64>,

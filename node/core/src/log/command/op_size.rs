@@ -87,8 +87,7 @@ impl Op {
 /// write, including lengths and tags.
 const FIXED_BYTES: usize = 128;
 
-/// Bytes that size estimates allow for a dot (the id of one write), or for one entry of a version
-/// vector.
+/// Bytes that size estimates allow for a dot, or for one entry of a version vector.
 const DOT_BYTES: usize = 20;
 
 fn join_op_bytes(

@@ -28,10 +28,10 @@ pub enum WriteOutcome {
         /// The causal context of the key's current versions.
         found: CausalContext,
     },
-    /// The write's op id (idempotency key) is older than those that the shard still remembers, so
-    /// the shard no longer knows whether an earlier attempt took effect.
+    /// The write's op id is older than those that the shard still remembers, so the shard no longer
+    /// knows whether an earlier attempt took effect.
     OutcomeUnknown,
-    /// The op id (idempotency key) was already used for another key. This write had no effect.
+    /// The op id was already used for another key. This write had no effect.
     OpIdReused,
     /// The write was to increment or keep the key's current value, and that value does not allow
     /// it, for example because it is not an integer. The write had no effect.

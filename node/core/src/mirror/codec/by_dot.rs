@@ -1,10 +1,10 @@
-//! The section of an encoded mirror page that is sorted by dot (write id), and thus in write order.
-//! It delta-encodes the fields that increase from one write to the next.
+//! The section of an encoded mirror page that is sorted by dot, and thus in write order. It
+//! delta-encodes the fields that increase from one write to the next.
 //!
 //! The index and time of a write's log entry take one byte if the entry is the same as the previous
 //! write's, or if it is the next entry and is from the same millisecond or shortly after. The
-//! timestamp and sequence number of an op id (idempotency key) take one byte each if they are close
-//! to those of the same client's previous write.
+//! timestamp and sequence number of an op id take one byte each if they are close to those of the
+//! same client's previous write.
 
 use std::collections::BTreeMap;
 
@@ -24,16 +24,14 @@ const ENTRY_MASK: u8 = 0x7f;
 const NEXT_ENTRY_MAX: u8 = 0x7e;
 const EXPLICIT_DELTAS: u8 = 0x7f;
 
-/// Set in a write's first byte if its op id (idempotency key) is from a different client than the
-/// previous one.
+/// Set in a write's first byte if its op id is from a different client than the previous one.
 const NEW_CLIENT: u8 = 0x80;
 
-/// The number of low bits of an op id (a write's idempotency key) that contain the client's
-/// sequence number.
+/// The number of low bits of an op id that contain the client's sequence number.
 const NUMBER_BITS: u32 = 48;
 const NUMBER_MASK: u128 = (1 << NUMBER_BITS) - 1;
 
-/// The number of high bytes of an op id (a write's idempotency key) that identify the client.
+/// The number of high bytes of an op id that identify the client.
 const CLIENT_BYTES: usize = 10;
 
 /// The fields of the previous write, against which the next write is delta-encoded.
@@ -42,10 +40,10 @@ struct PreviousWrite {
     header: RecordHeader,
     /// The index in `clients` of the client that made the previous write, plus one, or 0 for none.
     client: usize,
-    /// The timestamp of the last op id (idempotency key) whose client is not in `clients`.
+    /// The timestamp of the last op id whose client is not in `clients`.
     stamp_ms: u64,
     /// For each client with several writes in the page: its id, and the timestamp and sequence
-    /// number of its last op id (idempotency key).
+    /// number of its last op id.
     clients: Vec<(u128, u64, u64)>,
     transaction: Option<TransactionTag>,
 }
@@ -58,8 +56,8 @@ fn sequence_number(op_id: OpId) -> u64 {
     (op_id.id & NUMBER_MASK).saturating_as::<u64>()
 }
 
-/// Encodes the section of a mirror page that is sorted by dot (write id), which holds each write's
-/// log position, op id and transaction.
+/// Encodes the section of a mirror page that is sorted by dot, which holds each write's log
+/// position, op id and transaction.
 pub(super) struct ByDotEncoder {
     previous: PreviousWrite,
     client_indexes: BTreeMap<u128, usize>,
@@ -95,7 +93,7 @@ impl ByDotEncoder {
         }
     }
 
-    /// Appends one write's log index and time, op id (idempotency key) and transaction tag.
+    /// Appends one write's log index and time, op id and transaction tag.
     pub(super) fn write(&mut self, simple: &SimpleRecord, out: &mut Vec<u8>) {
         let client = simple.op_id.map_or(self.previous.client, |op_id| {
             let index = self.client_indexes.get(&client_id(op_id));
@@ -161,8 +159,8 @@ fn entry_code(previous: RecordHeader, current: RecordHeader) -> u8 {
         .unwrap_or(EXPLICIT_DELTAS)
 }
 
-/// Decodes the section of a mirror page that is sorted by dot (write id), which holds each write's
-/// log position, op id and transaction.
+/// Decodes the section of a mirror page that is sorted by dot, which holds each write's log
+/// position, op id and transaction.
 pub(super) struct ByDotDecoder {
     previous: PreviousWrite,
 }

@@ -26,11 +26,11 @@ mod shape {
     /// The version's write time differs from the time of the log entry that last changed the
     /// record.
     pub(super) const OTHER_TIME: u8 = 1 << 4;
-    /// The key's causal context has entries for other incarnations (writer ids) than the one that
-    /// wrote this version.
+    /// The key's causal context has entries for other incarnations than the one that wrote this
+    /// version.
     pub(super) const CONTEXT: u8 = 1 << 5;
-    /// The incarnation (writer id) that wrote this version is not the first one in the page's
-    /// incarnation table.
+    /// The incarnation that wrote this version is not the first one in the page's incarnation
+    /// table.
     pub(super) const OTHER_INCARNATION: u8 = 1 << 6;
     pub(super) const VERBATIM: u8 = 1 << 7;
 }

@@ -1,9 +1,9 @@
 //! The compact wire encoding of the keys and records in a page of snapshot data that the home zone
 //! sends to a mirror.
 //!
-//! In addition to its value, a stored record has about fifty bytes of metadata: dot (write id),
-//! causal context, timestamps and op id (idempotency key). Most of it can be derived from the
-//! previous record if the records are suitably ordered, so a page has a header and two sections:
+//! In addition to its value, a stored record has about fifty bytes of metadata: dot, causal
+//! context, timestamps and op id. Most of it can be derived from the previous record if the records
+//! are suitably ordered, so a page has a header and two sections:
 //!
 //! ```text
 //! header  format byte, record count, incarnations (most used first, each with its minimum
@@ -54,8 +54,8 @@ enum PageRecord {
     Verbatim(Bytes),
 }
 
-/// The incarnations (writer ids) that occur in a page, most used first, each with the lowest
-/// sequence number among its writes in the page.
+/// The incarnations that occur in a page, most used first, each with the lowest sequence number
+/// among its writes in the page.
 #[derive(Debug, Default)]
 struct IncarnationTable(Vec<(Incarnation, u64)>);
 
@@ -114,8 +114,8 @@ impl IncarnationTable {
     }
 }
 
-/// Returns the indexes of the records that are split into fields, sorted by the dot (write id) of
-/// their only version.
+/// Returns the indexes of the records that are split into fields, sorted by the dot of their only
+/// version.
 fn indexes_by_dot(records: &[(Bytes, PageRecord)], incarnations: &IncarnationTable) -> Vec<usize> {
     let simple = records
         .iter()

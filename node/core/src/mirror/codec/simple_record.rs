@@ -1,8 +1,8 @@
 //! Splits the most common kind of record into fields for compact encoding.
 //!
-//! A record is *simple* if it has one sibling, and that sibling's dot (write id) is the newest of
-//! its incarnation (writer) in the key's causal context. Other records, such as conflicts and
-//! contexts with gaps, are sent verbatim.
+//! A record is *simple* if it has one sibling, and that sibling's dot is the newest of its
+//! incarnation in the key's causal context. Other records, such as conflicts and contexts with
+//! gaps, are sent verbatim.
 //!
 //! Invariant: [`SimpleRecord::to_bytes`] returns the bytes that [`SimpleRecord::parse`] was given.
 
@@ -20,8 +20,8 @@ use crate::store::record::RecordHeader;
 pub(super) struct SimpleRecord {
     pub(super) header: RecordHeader,
     pub(super) dot: Dot,
-    /// The entries of the key's causal context for all incarnations (writer ids) except the one in
-    /// `dot`, in ascending order.
+    /// The entries of the key's causal context for all incarnations except the one in `dot`, in
+    /// ascending order.
     pub(super) other_incarnations: Vec<(Incarnation, u64)>,
     /// The version's write time, if it differs from the time of the log entry that last changed the
     /// record.

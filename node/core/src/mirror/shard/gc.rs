@@ -1,5 +1,5 @@
-//! Garbage collection for a mirrored shard. Removes abandoned partial generations (stored
-//! snapshots), and versions that no retained generation needs.
+//! Garbage collection for a mirrored shard. Removes abandoned partial generations, and versions
+//! that no retained generation needs.
 //!
 //! Both are found through the stored list of keys that each generation changed.
 
@@ -35,9 +35,9 @@ impl MirrorShard {
         Ok(Some(state))
     }
 
-    /// Drops the generations (stored snapshots) that are older than the one before the currently
-    /// served one, and the versions that only they needed. The generations that the shard's other
-    /// replica needs to catch up are kept.
+    /// Drops the generations that are older than the one before the currently served one, and the
+    /// versions that only they needed. The generations that the shard's other replica needs to
+    /// catch up are kept.
     ///
     /// Tombstones that must be kept are listed as changes of generation 0, so that a later pass
     /// finds them once they can be dropped.

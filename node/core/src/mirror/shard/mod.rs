@@ -1,5 +1,5 @@
-//! One shard of a mirror. It receives and stores the pages of a generation (a numbered copy of one
-//! snapshot, or cut), which is complete once its last page is durable.
+//! One shard of a mirror. It receives and stores the pages of a generation, which is complete once
+//! its last page is durable.
 //!
 //! A page and the position of the next page are written in one batch, so a node resumes at the
 //! right position after a crash. A partial generation from a different cut is rolled back before a
@@ -59,7 +59,7 @@ pub(super) struct MirrorShard {
     /// The snapshot that the mirror's coordinator has ordered this shard to receive, with the
     /// generation number to store it under.
     order: Option<MirrorReceiveOrder>,
-    /// The number of the generation (stored snapshot) that the zone currently serves.
+    /// The number of the generation that the zone currently serves.
     current_generation: u64,
     is_fetching: bool,
     /// When the shard last had its turn to request a page.
@@ -166,8 +166,8 @@ impl MirrorShard {
         }
     }
 
-    /// Returns the number of the oldest generation (stored snapshot) that must be kept, which is
-    /// the one before the generation that the zone serves.
+    /// Returns the number of the oldest generation that must be kept, which is the one before the
+    /// generation that the zone serves.
     fn oldest_retained(&self) -> u64 {
         let mut served = self.state.complete.iter().rev();
         let mut served = served

@@ -17,8 +17,8 @@ pub(super) struct SweepCursor {
     next: Vec<u8>,
 }
 
-/// An entry in the stored list of keys that a generation (mirrored snapshot) changed: the entry's
-/// storage key, the generation number and the user key.
+/// An entry in the stored list of keys that a generation changed: the entry's storage key, the
+/// generation number and the user key.
 pub(super) type ChangedKeyEntry = (Vec<u8>, u64, Vec<u8>);
 
 impl SweepCursor {

@@ -2,10 +2,9 @@
 //! session token names for its shard. A read at the keyspace's default level is also checked
 //! against its token.
 //!
-//! A token contains one counter per incarnation (the id under which a zone's group numbers its
-//! writes). The shard's version vector V has no gaps (protocol rule 9), so a write has been
-//! received exactly when V covers its counter. A node without a replica forwards the read to the
-//! leader, which applies the same check.
+//! A token contains one counter per incarnation. The shard's version vector V has no gaps (protocol
+//! rule 9), so a write has been received exactly when V covers its counter. A node without a
+//! replica forwards the read to the leader, which applies the same check.
 //!
 //! A counter above the final counter of a retired incarnation will never arrive, so the read fails
 //! with `SESSION_LOST`. The marker defined in `shard::zone_fencing` is an exception: in a token, it

@@ -11,12 +11,11 @@ use crate::time::Now;
 const SETTLE_MS_MAX: u64 = 10_000;
 
 /// The anti-entropy rounds that this leader has completed: for each peer, the revision of the
-/// catalog (the cluster metadata) at which the last one started.
+/// catalog at which the last one started.
 #[derive(Default)]
 pub(in crate::replication) struct CompletedRounds {
     by_peer: BTreeMap<ReplicationEndpoint, u64>,
-    /// The revision of the catalog (the cluster metadata) at which the current anti-entropy round
-    /// started.
+    /// The revision of the catalog at which the current anti-entropy round started.
     start_revision: u64,
     started_at: Now,
     settles_at_ns: u64,

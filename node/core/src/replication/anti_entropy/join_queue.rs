@@ -1,9 +1,9 @@
 //! Flow control for the data that an anti-entropy round adds to the Raft log.
 //!
 //! Fetching a page is much cheaper than applying it on every replica. Without a limit, the rounds
-//! of all children of a split would fill each turn (iteration of the core's event loop) with
-//! seconds of work, and client requests would wait behind it. Pages are therefore cut into small
-//! operations, and an operation is proposed only when few of the earlier ones are unapplied.
+//! of all children of a split would fill each turn with seconds of work, and client requests would
+//! wait behind it. Pages are therefore cut into small operations, and an operation is proposed only
+//! when few of the earlier ones are unapplied.
 //!
 //! Invariant: operations leave the queue in the order in which they entered it, so the end of a
 //! round follows all of its data in the log.
@@ -53,8 +53,8 @@ impl JoinQueue {
         }
     }
 
-    /// Queues a page of op ids (idempotency keys). Only the last operation carries the floor,
-    /// because a shard does not store op ids below its floor.
+    /// Queues a page of op ids. Only the last operation carries the floor, because a shard does not
+    /// store op ids below its floor.
     pub(super) fn push_op_ids(
         &mut self,
         snapshot: &VersionVector,

@@ -1,5 +1,5 @@
 //! Anti-entropy: a group catches up by comparing key ranges with a peer in another zone, when the
-//! peer's replication backlog (its outbox) no longer has the missing writes (rule 11).
+//! peer's outbox no longer has the missing writes (rule 11).
 //!
 //! `receiver` drives a round, and `sender` responds from a read-only snapshot of its shard.
 //! `range_queue` selects what to fetch, `join_queue` paces the fetched data, and `completed_rounds`

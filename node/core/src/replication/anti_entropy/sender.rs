@@ -1,5 +1,5 @@
-//! The sending side of anti-entropy: serves range hashes, sibling sets and op ids (idempotency
-//! keys) from a view, which is a read-only snapshot of the shard (rule 11).
+//! The sending side of anti-entropy: serves range hashes, sibling sets and op ids from a view of
+//! the shard (rule 11).
 //!
 //! One view is kept open for each round, and is closed when it has been idle for a while. The
 //! sender only responds to requests; `receiver` drives the round.
@@ -209,8 +209,8 @@ impl EffectSender {
         respond(id, view)
     }
 
-    /// Closes the storage snapshots (views) of anti-entropy rounds that have been idle for a while,
-    /// because an open snapshot keeps obsolete files on disk.
+    /// Closes the storage views of anti-entropy rounds that have been idle for a while, because an
+    /// open snapshot keeps obsolete files on disk.
     pub(in crate::replication) fn close_idle_views(&mut self, now: Now) {
         self.views.retain(|_, view| {
             let timeout_ms = if view.is_finished {

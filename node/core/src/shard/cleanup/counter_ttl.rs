@@ -16,7 +16,7 @@ impl Applier<'_, '_, '_> {
     /// lifetime information that lets a TTL set in one zone apply to the increments of other zones.
     ///
     /// `resolved` is the result without that information, which groups at earlier feature levels
-    /// (cluster versions) use unchanged.
+    /// use unchanged.
     pub(in crate::shard) fn resolve_counter_ttl(
         &self,
         set: &SiblingSet,

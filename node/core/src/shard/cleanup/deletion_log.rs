@@ -63,8 +63,8 @@ impl Applier<'_, '_, '_> {
         log.floor = self.header.index;
     }
 
-    /// Raises the shard's feature level (the cluster version that enables new formats) to `level`.
-    /// If that enables backups, the deletion log starts at this entry.
+    /// Raises the shard's feature level to `level`. If that enables backups, the deletion log
+    /// starts at this entry.
     pub(in crate::shard) fn raise_feature_level(
         &mut self,
         level: FeatureLevel,

@@ -1,9 +1,9 @@
 //! Expires versions whose TTL has passed (protocol rule 4).
 //!
-//! A version becomes a tombstone with the same dot (write id) when a log entry names it and the
-//! entry's own timestamp has reached the version's expiry time. All replicas in a zone therefore
-//! see the version as live up to the same log index. When the states of two zones are merged, the
-//! one that has logged the expiry wins. Expiries are not replicated: each zone logs its own.
+//! A version becomes a tombstone with the same dot when a log entry names it and the entry's own
+//! timestamp has reached the version's expiry time. All replicas in a zone therefore see the
+//! version as live up to the same log index. When the states of two zones are merged, the one that
+//! has logged the expiry wins. Expiries are not replicated: each zone logs its own.
 //!
 //! An entry that carries the agreed time (on which most nodes' clocks agree) first expires the due
 //! versions of the keys that its client operations access. A TTL therefore takes effect on time,
@@ -93,8 +93,8 @@ fn due_siblings(set: &SiblingSet, now_ms: u64) -> impl Iterator<Item = &Sibling>
     set.siblings().iter().filter(is_due)
 }
 
-/// Returns the dots (write ids) of all siblings that are due to expire at `now_ms`, including
-/// counter siblings that have outlived their key's expiry time.
+/// Returns the dots of all siblings that are due to expire at `now_ms`, including counter siblings
+/// that have outlived their key's expiry time.
 fn due_dots(set: &SiblingSet, now_ms: u64) -> Vec<Dot> {
     let mut dots: Vec<Dot> = due_siblings(set, now_ms)
         .map(|sibling| sibling.dot)

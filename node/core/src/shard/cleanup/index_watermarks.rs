@@ -1,5 +1,5 @@
 //! Low watermarks for the indexes whose entries are deleted from the front: the expiry index,
-//! ordered by time, and the tombstone index, ordered by dot (write id).
+//! ordered by time, and the tombstone index, ordered by dot.
 //!
 //! The storage engine keeps deleted entries until compaction, and a scan from the start of an index
 //! has to step over all of them. Each replica therefore tracks the key below which the index is
@@ -61,8 +61,7 @@ pub(in crate::shard) struct LowWatermarks {
 }
 
 impl LowWatermarks {
-    /// Returns the watermark for the tombstones that one incarnation (the id under which a zone
-    /// numbers its writes) has written.
+    /// Returns the watermark for the tombstones that one incarnation has written.
     pub(in crate::shard) fn tombstones(&mut self, incarnation: Incarnation) -> &mut LowWatermark {
         self.tombstones.entry(incarnation).or_default()
     }

@@ -48,7 +48,7 @@ pub struct LoserScanParams<'a> {
     pub retain_by_write_time: BugSwitch,
 }
 
-/// A list of keys, each with the dots (write ids) of some of its versions.
+/// A list of keys, each with the dots of some of its versions.
 pub type DotsByKey = Vec<(Bytes, Vec<Dot>)>;
 
 /// The last-writer-wins losers, found by one scan, whose retention time the leader should start or

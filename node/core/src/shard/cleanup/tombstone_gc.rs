@@ -83,8 +83,8 @@ impl Applier<'_, '_, '_> {
     }
 }
 
-/// The leader's knowledge of how far other zones and mirrors (read-only copies of a `snapshot`
-/// keyspace) have replicated, which limits the tombstones that may be dropped.
+/// The leader's knowledge of how far other zones and mirrors have replicated, which limits the
+/// tombstones that may be dropped.
 #[derive(Clone, Copy, Debug)]
 pub struct GcHorizon<'a> {
     /// The writes that every zone has received and that no write in flight is concurrent with, as
@@ -93,8 +93,8 @@ pub struct GcHorizon<'a> {
     /// The minimum of all other zones' reports of their received writes and next expiry. An expired
     /// version is live in no zone if this report covers its key's context and its expiry time.
     pub peer_report: &'a GcReport,
-    /// The log index up to which every mirror (a read-only copy in another zone) has copied the
-    /// shard. Keys deleted after it keep their tombstones (protocol rule 24).
+    /// The log index up to which every mirror has copied the shard. Keys deleted after it keep
+    /// their tombstones (protocol rule 24).
     pub mirrored_index: u64,
 }
 
@@ -144,8 +144,8 @@ impl Shard {
         })
     }
 
-    /// Returns the keys of the next `limit` tombstones that `incarnation` (the id under which a
-    /// zone numbers its writes) wrote, up to sequence number `through`.
+    /// Returns the keys of the next `limit` tombstones that `incarnation` wrote, up to sequence
+    /// number `through`.
     fn next_tombstones(
         &mut self,
         read: &dyn Read,

@@ -1,5 +1,5 @@
-//! Stores, in a new group of an altered keyspace, the pages of leases and op id (idempotency
-//! key) records that it fetched from the groups that it replaces.
+//! Stores, in a new group of an altered keyspace, the pages of leases and op id records that it
+//! fetched from the groups that it replaces.
 
 use crate::api::alter_handover::{AdoptHandoverOp, HandoverPage, LeaseRecordCursor};
 use crate::api::lease::LeaseRecord;
@@ -10,8 +10,8 @@ use crate::shard::leases;
 use crate::store::keys::{AlterHandoverKey, LeaseKey, LeasedKey};
 
 impl Applier<'_, '_, '_> {
-    /// Stores a page of leases and op id (idempotency key) records from a group that this one
-    /// replaces. Does nothing unless the page starts where the last one from that group ended.
+    /// Stores a page of leases and op id records from a group that this one replaces. Does nothing
+    /// unless the page starts where the last one from that group ended.
     pub(in crate::shard) fn adopt_page(&mut self, op: &AdoptHandoverOp) -> Result<(), Error> {
         let (request, page) = (&op.request, &op.page);
         let mut progress = AlterHandoverKey::load(self.work, self.prefix)?;

@@ -1,6 +1,6 @@
-//! The handover: when a keyspace is altered, transfers leases, the op ids (idempotency keys) of
-//! transactions and the results of writes from the old groups to the new groups that replace them.
-//! None of these is replicated with the writes.
+//! The handover: when a keyspace is altered, transfers leases, the op ids of transactions and the
+//! results of writes from the old groups to the new groups that replace them. None of these is
+//! replicated with the writes.
 //!
 //! An old group reads them in pages (`read_pages`), and a new group applies the pages
 //! (`apply_pages`). A *round* is one attempt of the alter to seal the old groups, that is, to close

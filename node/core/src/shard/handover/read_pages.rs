@@ -1,5 +1,5 @@
-//! Reads a group's leases, transaction op ids (idempotency keys) and stored results in pages, for
-//! the group that replaces it in a keyspace alter.
+//! Reads a group's leases, transaction op ids and stored results in pages, for the group that
+//! replaces it in a keyspace alter.
 
 use std::ops::ControlFlow;
 

@@ -2,17 +2,16 @@
 //! internal key, a *subkey* (`docs/internals/maps.md`).
 //!
 //! `plan_write` checks whether a write to a key with subkeys is allowed, `write` splits it into
-//! effects (the writes that are replicated to other zones), and `subkey_summary` maintains the
-//! summary of the subkeys in the key's own record. `collection` maintains the member index of a larger
-//! map, and `sweep` removes the fields that a clear has deleted. `member_write` turns a write of a set, a
-//! sorted set or a list into changes of fields.
+//! effects, and `subkey_summary` maintains the summary of the subkeys in the key's own record.
+//! `collection` maintains the member index of a larger map, and `sweep` removes the fields that a clear
+//! has deleted. `member_write` turns a write of a set, a sorted set or a list into changes of fields.
 //!
 //! Invariants:
 //! * each effect changes one subkey or the key itself, so other zones apply it without any map
 //!   logic except for updating the summary;
 //! * changing a field reads and writes only that field, the expiry subkey and the key's own record,
 //!   and one index page per level, however many fields the map has;
-//! * only the last effect of a write carries its op id (idempotency key).
+//! * only the last effect of a write carries its op id.
 
 mod collection;
 mod member_write;

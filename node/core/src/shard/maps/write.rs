@@ -1,6 +1,5 @@
-//! Applies a validated write that involves a map. It is split into effects (the writes that are
-//! replicated to other zones), each of which changes the key itself or one subkey (a field or the
-//! map's expiry time).
+//! Applies a validated write that involves a map. It is split into effects, each of which changes
+//! the key itself or one subkey (a field or the map's expiry time).
 //!
 //! The effects are in this order: deletes of expired subkeys, deletes of replaced subkeys, the
 //! key's own sibling set, the expiry subkey, and the fields. A zone that has received only some of
@@ -54,8 +53,8 @@ impl MapEdit {
     }
 }
 
-/// The op id (idempotency key) and the transaction tag that link a replicated write to the client
-/// operation that caused it.
+/// The op id and the transaction tag that link a replicated write to the client operation that
+/// caused it.
 #[derive(Clone, Copy)]
 struct EffectTags {
     op_id: Option<OpId>,
@@ -352,7 +351,7 @@ impl Applier<'_, '_, '_> {
         })
     }
 
-    /// Returns the timestamp for a write to a subkey (a map's field or its expiry time).
+    /// Returns the timestamp for a write to a subkey.
     ///
     /// These timestamps determine which fields have expired, so they use the time on which most
     /// nodes' clocks agree. The log's own clock stays ahead after a single wrong clock has advanced

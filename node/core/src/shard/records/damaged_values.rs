@@ -1,9 +1,9 @@
 //! Applies log entries to a key whose large value is damaged on this replica.
 //!
-//! Most operations depend on the dots (write ids), times and lengths of a key's siblings, and on
-//! which of their values are equal. The storage engine provides these without the value: it returns
-//! a *stand-in*, a placeholder of the same length ([`PartialRecord`]). So this replica computes the
-//! same result as the intact ones, and replacing the sibling repairs the key.
+//! Most operations depend on the dots, times and lengths of a key's siblings, and on which of their
+//! values are equal. The storage engine provides these without the value: it returns a *stand-in*,
+//! a placeholder of the same length ([`PartialRecord`]). So this replica computes the same result
+//! as the intact ones, and replacing the sibling repairs the key.
 //!
 //! Invariants:
 //! * a stand-in is never stored, sent or returned: an operation that needs the content fails with

@@ -39,8 +39,7 @@ pub struct LogicalKeyReader<'r> {
     pub level: FeatureLevel,
 }
 
-/// A callback that receives the kind and the sibling set of each subkey (a map's field or its
-/// expiry time) of a key.
+/// A callback that receives the kind and the sibling set of each subkey of a key.
 pub(in crate::shard) type SubkeyVisitor<'v> = dyn FnMut(SubkeyKind<'_>, SiblingSet) + 'v;
 
 impl<'r> LogicalKeyReader<'r> {

@@ -134,8 +134,8 @@ pub(in crate::shard) struct IndexContribution {
     is_live: bool,
     live_bytes: usize,
     /// Whether the key is in the index of keys with conflicts. Here siblings count as duplicates
-    /// only if they have the same op id (idempotency key), at every feature level. Readers of the
-    /// index must therefore skip keys whose siblings have equal content.
+    /// only if they have the same op id, at every feature level. Readers of the index must
+    /// therefore skip keys whose siblings have equal content.
     is_conflict: bool,
     /// The dots of all siblings if all of them are tombstones, and otherwise empty.
     tombstones: Vec<Dot>,
@@ -146,8 +146,8 @@ pub(in crate::shard) struct IndexContribution {
 }
 
 impl IndexContribution {
-    /// Computes a sibling set's contribution to the shard's indexes and totals. A subkey (a map's
-    /// field or expiry time) does not count as a key, and its siblings do not count as a conflict.
+    /// Computes a sibling set's contribution to the shard's indexes and totals. A subkey does not
+    /// count as a key, and its siblings do not count as a conflict.
     fn new(name: &[u8], set: &SiblingSet, subkeys: Option<SubkeySummary>) -> Self {
         let (is_live, is_map) = (set.has_live(), SubkeySummary::has_visible_fields(subkeys));
         let is_key = Subkey::parse(name).is_none();
@@ -190,7 +190,7 @@ pub(in crate::shard) fn dots(set: &SiblingSet) -> impl Iterator<Item = Dot> + '_
 }
 
 impl Applier<'_, '_, '_> {
-    /// Loads the sibling set of a key or subkey (a map's field or expiry time) for modification.
+    /// Loads the sibling set of a key or subkey for modification.
     pub(in crate::shard) fn load_key(&self, key: &[u8]) -> Result<LoadedKey, Error> {
         let store_key = VersionKey::encode(self.prefix, key);
         let record = self.work.get_partial(&store_key)?;
@@ -229,7 +229,7 @@ impl Applier<'_, '_, '_> {
     }
 
     /// Like [`Applier::load_key`], but without reading a large value. Returns `None` if the key has
-    /// map records (subkeys) or several siblings.
+    /// map subkeys or several siblings.
     ///
     /// The sibling may hold a placeholder that is not marked as one, so the result may be stored
     /// only after a write has replaced that sibling.
@@ -318,8 +318,8 @@ impl Applier<'_, '_, '_> {
         )
     }
 
-    /// Drops a sibling set permanently. A key that still has map records (subkeys) keeps its own
-    /// record and the log index of its last change, so it does not appear modified.
+    /// Drops a sibling set permanently. A key that still has map subkeys keeps its own record and
+    /// the log index of its last change, so it does not appear modified.
     pub(in crate::shard) fn drop_set(
         &mut self,
         key: &[u8],

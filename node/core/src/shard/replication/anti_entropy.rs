@@ -166,8 +166,7 @@ pub fn are_states_valid(states: &[(Bytes, Bytes)]) -> bool {
         .all(|(_, set)| SiblingSet::decode(set).is_ok())
 }
 
-/// A page of a shard's op ids (idempotency keys) and their recorded results, for transfer to
-/// another group.
+/// A page of a shard's op ids and their recorded results, for transfer to another group.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct OpIdPage {
     /// Pairs of a 16-byte op id and its encoded `OpIdRecord`.
@@ -178,8 +177,8 @@ pub struct OpIdPage {
     pub floor_ms: u64,
 }
 
-/// Returns a page of the op ids (idempotency keys) and results of the writes that the requester's
-/// version vector `received` does not cover. At most `max_scanned` records are examined.
+/// Returns a page of the op ids and results of the writes that the requester's version vector
+/// `received` does not cover. At most `max_scanned` records are examined.
 ///
 /// `from` is empty for the first page, and otherwise the [`OpIdPage::next`] of the previous page.
 pub fn read_op_ids(
@@ -273,8 +272,8 @@ impl OpIdPageBuilder<'_> {
     }
 }
 
-/// Returns the paging position that skips all op ids (idempotency keys) recorded by log entries up
-/// to and including `index`.
+/// Returns the paging position that skips all op ids recorded by log entries up to and including
+/// `index`.
 pub(in crate::shard) fn position_after(index: u64) -> Bytes {
     encode_position(index.saturating_add(1), 0)
 }

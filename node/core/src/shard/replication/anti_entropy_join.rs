@@ -2,9 +2,9 @@
 //! into this shard (protocol rule 11).
 //!
 //! Until the end of the round is logged, the shard applies no individually replicated writes of any
-//! incarnation (a zone's write sequence) in which that snapshot is ahead. A round can be abandoned
-//! at any time by starting a new one. The states joined so far remain correct, because each joined
-//! sibling set carries the context of the writes that it has seen.
+//! incarnation in which that snapshot is ahead. A round can be abandoned at any time by starting a
+//! new one. The states joined so far remain correct, because each joined sibling set carries the
+//! context of the writes that it has seen.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -217,9 +217,8 @@ impl Applier<'_, '_, '_> {
         Ok(true)
     }
 
-    /// Records op ids (idempotency keys) from the other zone's snapshot. They are sent separately
-    /// because no sibling set contains the op id of a version that was replaced before the snapshot
-    /// was taken.
+    /// Records op ids from the other zone's snapshot. They are sent separately because no sibling
+    /// set contains the op id of a version that was replaced before the snapshot was taken.
     ///
     /// Also raises the op id floor, below which retries get `OUTCOME_UNKNOWN`, to `floor_ms`,
     /// because the op ids that the other zone has evicted cannot be recovered.
@@ -241,7 +240,7 @@ impl Applier<'_, '_, '_> {
     /// zone's version vector `snapshot` now counts as received here.
     ///
     /// The writes that were missing never arrive individually, so this zone can neither relay them
-    /// nor report them to watchers. Its replication backlog (the outbox) starts after them.
+    /// nor report them to watchers. Its outbox starts after them.
     ///
     /// Tombstones among those writes may not have arrived at all. A mirror keeps none, and a group
     /// that an alter replaced may have dropped some that a third group still has. The whole

@@ -11,8 +11,8 @@ use crate::shard::applier::Applier;
 use crate::store::keys::OpIdRecord;
 
 impl Applier<'_, '_, '_> {
-    /// Applies consecutive replicated writes of `incarnation` (the id under which a zone numbers
-    /// its writes), starting at sequence number `first`, and skips those already received.
+    /// Applies consecutive replicated writes of `incarnation`, starting at sequence number `first`,
+    /// and skips those already received.
     ///
     /// If there is a gap before `first`, or if a running anti-entropy round will deliver these
     /// writes, applies nothing and asks for them to be sent again.

@@ -1,10 +1,9 @@
-//! The outbox: the committed writes (effects) that a group keeps for other zones (protocol rules 7
-//! and 10) and for watchers. It contains both the group's own writes and those that it has merged.
+//! The outbox: the effects that a group keeps for other zones (protocol rules 7 and 10) and for
+//! watchers. It contains both the group's own writes and those that it has merged.
 //!
 //! Invariants:
-//! * for each incarnation (the id under which a zone numbers its writes), the outbox contains
-//!   exactly the sequence numbers above the last trimmed one (the floor) and up to the last
-//!   received one;
+//! * for each incarnation, the outbox contains exactly the sequence numbers above the last trimmed
+//!   one (the floor) and up to the last received one;
 //! * cumulative byte totals and change numbers increase with the sequence number.
 
 use std::ops::ControlFlow;
@@ -26,8 +25,8 @@ use crate::store::meta::ShardMeta;
 const SLACK_DIVISOR: u64 = 8;
 
 impl Applier<'_, '_, '_> {
-    /// Appends a committed write to the outbox (the replication backlog), and assigns it the next
-    /// number in the sequence of changes that watchers receive.
+    /// Appends a committed write to the outbox, and assigns it the next number in the sequence of
+    /// changes that watchers receive.
     pub(in crate::shard) fn append_to_outbox(&mut self, dot: Dot, effect: &Effect) {
         let change = self.next_change_number();
         let totals = self.meta.outbox_totals.entry(dot.incarnation).or_default();
@@ -41,8 +40,8 @@ impl Applier<'_, '_, '_> {
         self.work.put(OutboxKey::encode(self.prefix, dot), record);
     }
 
-    /// Drops the writes that the version vector `through` covers from the outbox (the replication
-    /// backlog). The trim position never moves past the received writes, and never moves backwards.
+    /// Drops the writes that the version vector `through` covers from the outbox. The trim position
+    /// never moves past the received writes, and never moves backwards.
     pub(in crate::shard) fn trim_outbox(&mut self, through: &VersionVector) -> Result<(), Error> {
         for (incarnation, through) in through.iter() {
             let last = through.min(self.meta.received.get(incarnation));
@@ -55,9 +54,8 @@ impl Applier<'_, '_, '_> {
         Ok(())
     }
 
-    /// Drops the writes of `incarnation` (the id under which a zone numbers its writes) up to
-    /// sequence number `last` from the outbox. `bytes_through` is the incarnation's cumulative byte
-    /// total up to and including that write.
+    /// Drops the writes of `incarnation` up to sequence number `last` from the outbox.
+    /// `bytes_through` is the incarnation's cumulative byte total up to and including that write.
     pub(super) fn drop_outbox_through(
         &mut self,
         incarnation: Incarnation,
@@ -80,8 +78,8 @@ impl Applier<'_, '_, '_> {
     }
 }
 
-/// Loads the write with the id `dot` from the outbox (the replication backlog). If its value is
-/// damaged, the record contains a placeholder.
+/// Loads the write with the id `dot` from the outbox. If its value is damaged, the record contains
+/// a placeholder.
 pub(super) fn load_record(
     read: &dyn Read,
     prefix: ShardPrefix,
@@ -130,9 +128,9 @@ pub fn find_last_matching(
     Ok(low)
 }
 
-/// Returns the version vector up to which the outbox (the replication backlog) can be trimmed while
-/// about `keep_bytes` of the newest changes remain for watchers. The vector is empty until the
-/// outbox exceeds that size by an eighth.
+/// Returns the version vector up to which the outbox can be trimmed while about `keep_bytes` of the
+/// newest changes remain for watchers. The vector is empty until the outbox exceeds that size by an
+/// eighth.
 ///
 /// The writes of all zones are trimmed at the same point in the watchers' change sequence, because
 /// a watcher cannot use any write that is kept before that point.
@@ -192,8 +190,8 @@ fn proportional_share(bytes: u64, part: u64, total: u64) -> u64 {
     share.saturating_as::<u64>()
 }
 
-/// Returns consecutive committed writes of `incarnation` (the id under which a zone numbers its
-/// writes) from the outbox, starting after sequence number `after`, up to a total of `max_bytes`.
+/// Returns consecutive committed writes of `incarnation` from the outbox, starting after sequence
+/// number `after`, up to a total of `max_bytes`.
 ///
 /// The first write is always included, and the writes of one transaction are never split. The
 /// result is empty if the next write has not been received yet or was already dropped.

@@ -1,5 +1,5 @@
-//! Lists recovered writes: writes that a mirror (a read-only copy of a `snapshot` keyspace) was
-//! missing when it was promoted to home zone, and that arrive later (protocol rule 25).
+//! Lists recovered writes: writes that a mirror was missing when it was promoted to home zone, and
+//! that arrive later (protocol rule 25).
 //!
 //! A shard that was created from a mirror's snapshot has a *base*, the version vector of that
 //! snapshot. No other zone writes to such a shard, so every remote write that arrives later was

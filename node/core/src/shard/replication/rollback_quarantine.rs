@@ -1,13 +1,13 @@
-//! Quarantines a group whose store was restored from an old copy, and gives it a new incarnation:
-//! the id under which it numbers its writes (protocol rule 5).
+//! Quarantines a group whose store was restored from an old copy, and gives it a new incarnation
+//! (protocol rule 5).
 //!
 //! Let I be the old incarnation, R its last sequence number in the copy, J the new incarnation and
-//! V the shard's version vector. Writes made since the restore have dots (write ids) that other
-//! zones may already associate with different writes, and no other zone has received them. They are
-//! therefore all renamed, wherever they occur: in sibling sets, in the replication backlog and in
-//! the records that deduplicate retries. The dot (I, R + n) becomes (J, n), and `V[I]` returns to
-//! R. From then on, the writes that other zones know as (I, R + n) are treated as remote writes,
-//! which those zones relay to this one.
+//! V the shard's version vector. Writes made since the restore have dots that other zones may
+//! already associate with different writes, and no other zone has received them. They are therefore
+//! all renamed, wherever they occur: in sibling sets, in the replication backlog and in the records
+//! that deduplicate retries. The dot (I, R + n) becomes (J, n), and `V[I]` returns to R. From then
+//! on, the writes that other zones know as (I, R + n) are treated as remote writes, which those
+//! zones relay to this one.
 //!
 //! Superseded writes are renamed too, so that the versions they replaced are also replaced in other
 //! zones.
@@ -28,9 +28,8 @@ use crate::store::keys::{IntentKey, OutboxKey, VersionKey};
 use crate::store::meta::ShardMeta;
 
 impl ShardMeta {
-    /// Returns whether the group may switch to the incarnation `new` (the id under which it would
-    /// number its writes). It must belong to the same zone, and the group must never have used it
-    /// or received writes from it.
+    /// Returns whether the group may switch to the incarnation `new`. It must belong to the same
+    /// zone, and the group must never have used it or received writes from it.
     pub fn can_become(&self, new: Incarnation) -> bool {
         new != self.incarnation
             && new.zone() == self.incarnation.zone()
@@ -46,8 +45,8 @@ struct EffectsSinceRestore {
     /// For each key with a counter, this group's total of increments in the restored copy. It
     /// separates the earlier increments from those made since the restore.
     counter_splits: BTreeMap<Bytes, IncrementSplit>,
-    /// The cumulative size of the group's own writes that had been added to the replication backlog
-    /// (the outbox) before these.
+    /// The cumulative size of the group's own writes that had been added to the outbox before
+    /// these.
     bytes_before: Option<u64>,
 }
 
@@ -65,9 +64,9 @@ impl Applier<'_, '_, '_> {
         }
     }
 
-    /// Changes the id under which the group numbers its writes (its incarnation) from `old` to
-    /// `new`, and renames the writes made since its store was restored from an old copy. Does
-    /// nothing unless the group is in quarantine under `old` and has never seen `new`.
+    /// Changes the group's incarnation from `old` to `new`, and renames the writes made since its
+    /// store was restored from an old copy. Does nothing unless the group is in quarantine under
+    /// `old` and has never seen `new`.
     pub(in crate::shard) fn switch_incarnation(
         &mut self,
         old: Incarnation,
@@ -194,7 +193,7 @@ impl Applier<'_, '_, '_> {
     }
 
     /// Updates the shard's metadata, and this log entry's results so far, for the group's new
-    /// incarnation (the id under which it numbers its writes).
+    /// incarnation.
     fn rename_meta(&mut self, renaming: ActorRenaming, bytes_before: Option<u64>) {
         let meta = &mut *self.meta;
         let ActorRenaming { from, above, to } = renaming;
@@ -258,8 +257,8 @@ impl Applier<'_, '_, '_> {
         Ok(())
     }
 
-    /// Renames the dots (write ids) in an operation's recorded result, so that a retry is answered
-    /// with the new dot. The eviction order of the recorded results is unchanged.
+    /// Renames the dots in an operation's recorded result, so that a retry is answered with the new
+    /// dot. The eviction order of the recorded results is unchanged.
     fn rename_op_id(&mut self, renaming: ActorRenaming, id: u128) -> Result<(), Error> {
         self.update_op_id_record(id, |operation| {
             operation.dot = renaming.rename_dot(operation.dot);

@@ -113,8 +113,8 @@ fn key_emptied_by_anti_entropy_still_supersedes_a_write_in_flight() {
 }
 
 /// Anti-entropy with a zone that has already dropped a tombstone must not remove the local
-/// tombstone. Otherwise, this zone's mirrors (read-only copies) that have not received the delete
-/// yet would serve the key forever.
+/// tombstone. Otherwise, this zone's mirrors that have not received the delete yet would serve the
+/// key forever.
 #[test]
 fn tombstone_dropped_by_the_source_is_kept_until_local_gc() {
     let (mut home, mut other) = (TestZone::new(1), TestZone::new(2));

@@ -33,7 +33,7 @@ enum ConvergenceAction {
         offset: u64,
         max_bytes: usize,
     },
-    /// Discards part of the replication backlog (the outbox) of `zone`.
+    /// Discards part of the outbox of `zone`.
     Trim {
         zone: usize,
         origin: u16,

@@ -104,8 +104,8 @@ fn generate_commands(seeds: &[(u8, u8, u8)]) -> Vec<Command> {
     commands
 }
 
-/// Applies `commands` in batches (turns) of the given lengths. Returns a hash of each entry's
-/// writes, and the final contents of the store.
+/// Applies `commands` in turns of the given lengths. Returns a hash of each entry's writes, and the
+/// final contents of the store.
 fn apply_in_turns(commands: &[Command], turns: &[usize]) -> (Vec<u64>, Vec<(Bytes, Bytes)>) {
     let mut zone = TestZone::new(1);
     let mut hashes = Vec::new();

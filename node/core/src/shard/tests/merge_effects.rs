@@ -1,4 +1,4 @@
-//! Tests of merging the committed writes (effects) that are replicated from other zones.
+//! Tests of merging the effects that are replicated from other zones.
 
 use super::*;
 

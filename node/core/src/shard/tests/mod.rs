@@ -128,8 +128,7 @@ impl TestZone {
             .unwrap();
     }
 
-    /// Runs `action` as one iteration (turn) of the event loop, and writes its changes to the store
-    /// in one batch.
+    /// Runs `action` as one turn, and writes its changes to the store in one batch.
     ///
     /// Then asserts that the stored metadata equals the in-memory metadata. At every feature level,
     /// a restart must recover all metadata that the shard depends on.
@@ -255,8 +254,8 @@ impl TestZone {
             .collect()
     }
 
-    /// Returns the writes of `incarnation` (the id under which a zone numbers its writes) in this
-    /// zone's replication backlog, starting after sequence number `after`.
+    /// Returns the writes of `incarnation` in this zone's replication backlog, starting after
+    /// sequence number `after`.
     fn outbox(&self, incarnation: Incarnation, after: u64) -> Vec<Effect> {
         outbox::read_effects(
             &self.engine,
@@ -268,8 +267,7 @@ impl TestZone {
         .unwrap()
     }
 
-    /// Replicates from `from` the writes of `incarnation` (the id under which a zone numbers its
-    /// writes) that this zone has not received.
+    /// Replicates from `from` the writes of `incarnation` that this zone has not received.
     fn pull(&mut self, from: &Self, incarnation: Incarnation) -> EntryResults {
         let after = self.received().get(incarnation);
         let effects = from.outbox(incarnation, after);
@@ -351,8 +349,7 @@ impl TestZone {
         self.apply(vec![Op::AntiEntropyEnd { snapshot }]);
     }
 
-    /// Imports the op ids (idempotency keys) from a snapshot of another zone, in pages that each
-    /// scan three records.
+    /// Imports the op ids from a snapshot of another zone, in pages that each scan three records.
     fn import_op_ids(
         &mut self,
         view: &dyn meridian_storage::Read,

@@ -1,4 +1,4 @@
-//! Tests that op ids (idempotency keys) make a retried operation take effect at most once.
+//! Tests that op ids make a retried operation take effect at most once.
 
 use super::*;
 use crate::shard::op_ids::{OpIdEvictionLimits, plan_eviction};

@@ -1,5 +1,5 @@
-//! Tests that a group restored from an old copy of its store continues under a new incarnation (the
-//! id under which it numbers its writes) without losing writes.
+//! Tests that a group restored from an old copy of its store continues under a new incarnation
+//! without losing writes.
 
 use super::*;
 use crate::store::keys::{OutboxKey, OutboxRecord};
@@ -86,8 +86,8 @@ fn converge_and_check(mut zones: [TestZone; 3], keys: &[&str]) -> [TestZone; 3] 
     zones
 }
 
-/// Asserts that the outbox (the replication backlog) contains exactly the received writes that have
-/// not been trimmed, and that its byte totals are consistent.
+/// Asserts that the outbox contains exactly the received writes that have not been trimmed, and
+/// that its byte totals are consistent.
 fn check_outbox(zone: &TestZone) {
     let meta = zone.meta();
     let mut bytes = 0;

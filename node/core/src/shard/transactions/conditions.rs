@@ -19,7 +19,7 @@ use crate::store::keys::{ShardMetaKey, ShardPrefix};
 pub(crate) struct CompareRules {
     /// The keyspace's conflict policy.
     pub conflict_policy: ConflictPolicy,
-    /// The shard's feature level (the version number that enables newer behavior after an upgrade).
+    /// The shard's feature level.
     pub feature_level: FeatureLevel,
     /// The rule for when several siblings count as one version in a comparison of values.
     pub dedup: SiblingDedup,

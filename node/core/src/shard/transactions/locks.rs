@@ -34,7 +34,7 @@ struct KeyLockHolders {
 /// has not yet committed or aborted.
 #[derive(Clone, Debug)]
 pub struct PreparedPart {
-    /// The transaction's anchor shard: the participant that decides whether it commits.
+    /// The transaction's anchor shard.
     pub anchor: ShardId,
     /// Whether the transaction's comparisons on this shard's keys hold.
     pub comparisons_hold: bool,

@@ -1,5 +1,5 @@
 //! The stored progress of a handover. When an alter replaces a keyspace, each new (successor) Raft
-//! group copies the leases and op ids (idempotency keys) of its shard's old groups.
+//! group copies the leases and op ids of its shard's old groups.
 
 use std::collections::BTreeMap;
 
@@ -42,8 +42,8 @@ impl AlterHandoverKey {
     }
 }
 
-/// How far a Raft group that an alter created has copied the leases and op ids (idempotency keys)
-/// of each old group that it replaces.
+/// How far a Raft group that an alter created has copied the leases and op ids of each old group
+/// that it replaces.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HandoverProgress {
     /// The sealing round (the alter's attempt to stop writes to the old groups) in which the leases

@@ -1,5 +1,4 @@
-//! The storage key of the catalog (the cluster's metadata), which the control Raft group stores in
-//! one record.
+//! The storage key of the catalog, which the control Raft group stores in one record.
 
 use bytes::Bytes;
 
@@ -17,8 +16,7 @@ impl CatalogKey {
         begin_key(RecordKind::Catalog, ShardPrefix::NODE, 0)
     }
 
-    /// Encodes the catalog in the record format of its feature level, the cluster-wide version
-    /// number that enables new formats.
+    /// Encodes the catalog in the record format of its feature level.
     pub fn encode_record(header: RecordHeader, catalog: &Catalog) -> Bytes {
         catalog.to_record(header)
     }

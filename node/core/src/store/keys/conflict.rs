@@ -1,5 +1,5 @@
 //! The index of keys in conflict, which lets a listing of conflicts skip all other keys. It also
-//! records when each version became an LWW loser: a sibling that last-writer-wins hides from reads.
+//! records when each version became an LWW loser.
 
 use bytes::Bytes;
 use meridian_causal::Dot;

@@ -50,9 +50,8 @@ impl LeaseKey {
 }
 
 /// Maps `[LeasedKey][keyspace][shard][length of name u16 BE][name][token u64 BE][key]` to the op id
-/// (idempotency key) of the write that attached the key to the lease. The write's dot (its
-/// zone-assigned id) would not do, because a group that was restored from an old copy renumbers its
-/// writes.
+/// of the write that attached the key to the lease. The write's dot would not do, because a group
+/// that was restored from an old copy renumbers its writes.
 pub struct LeasedKey;
 
 impl LeasedKey {
@@ -97,8 +96,8 @@ impl LeasedKey {
         record::encode(FORMAT, header, &op_id, 24)
     }
 
-    /// Decodes the record that attaches a key to a lease, and returns the op id (idempotency key)
-    /// of the write that attached it.
+    /// Decodes the record that attaches a key to a lease, and returns the op id of the write that
+    /// attached it.
     pub fn decode_record(store_key: &[u8], record: &[u8]) -> Result<OpId, Error> {
         record::decode(record, FORMAT)
             .map(|(_, op_id)| op_id)

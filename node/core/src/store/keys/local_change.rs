@@ -1,6 +1,5 @@
 //! The log of the changes that a shard makes without a client write, such as expiries, indexed by
-//! sequence number. They are not in the outbox (the backlog of writes for other zones), so a watch
-//! reads both this log and the outbox.
+//! sequence number. They are not in the outbox, so a watch reads both this log and the outbox.
 
 use bytes::Bytes;
 use meridian_causal::Dot;
@@ -20,7 +19,7 @@ pub struct LocalChangeKey;
 pub struct LocalChange {
     /// The user key of the version.
     pub key: Bytes,
-    /// The dot (unique write id) of the tombstone that now represents the version.
+    /// The dot of the tombstone that now represents the version.
     pub dot: Dot,
 }
 

@@ -1,5 +1,5 @@
-//! The op ids (idempotency keys) and results of the operations in each Raft log entry, stored as
-//! one record per entry in log order.
+//! The op ids and results of the operations in each Raft log entry, stored as one record per entry
+//! in log order.
 //!
 //! Op ids are evicted in the same order, and adjacent keys are cheap to write. The shard finds the
 //! entry of an op id with an in-memory index (`shard/op_id_index.rs`).
@@ -22,7 +22,7 @@ const OPERATION_BYTES: usize = 96;
 /// Maps `[OpOrder][keyspace][shard][log index u64 BE]` to a [`LogEntryOps`].
 pub struct LogEntryOpsKey;
 
-/// The op ids (idempotency keys) and results of the operations in one log entry, encoded as
+/// The op ids and results of the operations in one log entry, encoded as
 /// `[largest timestamp u64 BE][count u32 BE]([id u128 BE][bytes u32 BE][operation])*`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LogEntryOps {
@@ -41,7 +41,7 @@ pub struct RawLogEntryOps<'r> {
     pub operations: Vec<(u128, &'r [u8])>,
 }
 
-/// The fields of a [`LogEntryOps`] that are needed to evict old op ids (idempotency keys).
+/// The fields of a [`LogEntryOps`] that are needed to evict old op ids.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogEntryOpsSummary {
     /// The largest timestamp among the op ids of the log entry's operations.

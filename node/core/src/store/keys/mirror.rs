@@ -22,8 +22,8 @@ use crate::store::record::{self, RecordHeader};
 
 const FORMAT: u8 = 1;
 
-/// The format of a mirrored shard's progress record. In format 2, each received snapshot
-/// (generation) includes the version vector of the writes that it contains.
+/// The format of a mirrored shard's progress record. In format 2, each received generation includes
+/// the version vector of the writes that it contains.
 const SHARD_FORMAT: u8 = 2;
 
 /// The byte that follows `00` to encode a zero byte of the user key.
@@ -33,8 +33,8 @@ const ESCAPED_ZERO: u8 = 0xff;
 const KEY_TERMINATOR: u8 = 0x01;
 
 /// Maps `[MirrorVersion][keyspace][shard][key, escaped][generation u64 BE,
-/// inverted]` to a record in the format of [`VersionKey`](super::VersionKey). The generation is the
-/// number of the mirrored snapshot, and a key's newest generation sorts first.
+/// inverted]` to a record in the format of [`VersionKey`](super::VersionKey). A key's newest
+/// generation sorts first.
 pub struct MirrorVersionKey;
 
 impl MirrorVersionKey {
@@ -75,8 +75,7 @@ impl MirrorVersionKey {
         kind_range(RecordKind::MirrorVersion, shard_prefix)
     }
 
-    /// Extracts the user key and the generation (the number of the mirrored snapshot) from a
-    /// storage key.
+    /// Extracts the user key and the generation from a storage key.
     pub fn decode(store_key: &[u8]) -> Result<(Vec<u8>, u64), Error> {
         let damaged = || {
             corruption_error(
@@ -104,7 +103,7 @@ impl MirrorVersionKey {
 }
 
 /// Maps `[MirrorChange][keyspace][shard][generation u64 BE][key]` to an empty body. These records
-/// list the keys that each generation (numbered snapshot of the home zone) changed.
+/// list the keys that each generation changed.
 pub struct MirrorChangeKey;
 
 impl MirrorChangeKey {
@@ -128,8 +127,7 @@ impl MirrorChangeKey {
         (from, to)
     }
 
-    /// Extracts the generation (the number of the mirrored snapshot) and the user key from a
-    /// storage key.
+    /// Extracts the generation and the user key from a storage key.
     pub fn decode(store_key: &[u8]) -> Result<(u64, &[u8]), Error> {
         let (generation, user_key) = key_suffix(store_key)?.split_first_chunk::<8>().ok_or_else(|| {
             corruption_error(
@@ -149,8 +147,7 @@ impl MirrorChangeKey {
 /// Maps `[MirrorShard][keyspace][shard]` to a [`MirrorShardRecord`].
 pub struct MirrorShardKey;
 
-/// The stored progress of this node in receiving the generations (numbered snapshots) of one
-/// mirrored shard.
+/// The stored progress of this node in receiving the generations of one mirrored shard.
 ///
 /// Invariants:
 /// * `complete` is sorted by generation and has no duplicates.
@@ -166,8 +163,7 @@ pub struct MirrorShardRecord {
     pub swept_through: u64,
 }
 
-/// A generation (numbered snapshot) of a shard that a mirror has received completely from the home
-/// zone.
+/// A generation of a shard that a mirror has received completely from the home zone.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CompleteGeneration {
     /// The number that the mirror zone has given to this snapshot.
@@ -190,8 +186,7 @@ pub struct CompleteGeneration {
     pub keys: u64,
 }
 
-/// A generation (numbered snapshot) of a shard that a mirror is still receiving, page by page, from
-/// the home zone.
+/// A generation of a shard that a mirror is still receiving, page by page, from the home zone.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PartialGeneration {
     /// The number that the mirror zone has given to this snapshot.

@@ -92,17 +92,16 @@ pub enum RecordKind {
     Version = 0x01,
     /// Marks a key that is in conflict. Suffix: the user key.
     Conflict = 0x02,
-    /// Indexes a tombstone of a key that has only tombstones. Suffix: the tombstone's dot (unique
-    /// write id). The value is the user key.
+    /// Indexes a tombstone of a key that has only tombstones. Suffix: the tombstone's dot. The
+    /// value is the user key.
     Tombstone = 0x03,
-    /// Reserved for the result of an operation, indexed by its op id (idempotency key).
+    /// Reserved for the result of an operation, indexed by its op id.
     OpId = 0x04,
-    /// The op ids (idempotency keys) and results of the operations in one log entry. Suffix: the
-    /// log index.
+    /// The op ids and results of the operations in one log entry. Suffix: the log index.
     OpOrder = 0x05,
     /// A Raft group's metadata about its shard. Suffix: the zone and epoch from the group's id.
     ShardMeta = 0x06,
-    /// The catalog: the cluster's metadata, which the control Raft group stores.
+    /// The catalog.
     Catalog = 0x07,
     /// The identity of this node and its store.
     NodeIdentity = 0x08,
@@ -138,8 +137,8 @@ pub enum RecordKind {
     /// A key whose record was removed since the last backup. Suffix: the log index of the removal,
     /// then the user key.
     DeletionLog = 0x17,
-    /// How far the shard has copied leases and op ids (idempotency keys) from the keyspace that it
-    /// replaces in an alter. No suffix.
+    /// How far the shard has copied leases and op ids from the keyspace that it replaces in an
+    /// alter. No suffix.
     Handover = 0x18,
     /// The applied index of a witness replica.
     WitnessIndex = 0x19,
@@ -151,15 +150,15 @@ pub enum RecordKind {
     /// The latest writes of multi-shard transactions. Suffix: the incarnation, and then a slot for all but
     /// the log's head.
     TransactionLog = 0x1c,
-    /// A mirror's record of a key in one generation (numbered snapshot of the home zone). Suffix:
-    /// the escaped user key, then the bitwise inverted generation.
+    /// A mirror's record of a key in one generation. Suffix: the escaped user key, then the bitwise
+    /// inverted generation.
     MirrorVersion = 0x20,
     /// How far this node has received a mirrored shard from the home zone.
     MirrorShard = 0x21,
-    /// The number of the snapshot (generation) of a keyspace that a mirror zone serves.
+    /// The number of the generation of a keyspace that a mirror zone serves.
     MirrorPointer = 0x22,
     /// A committed write that is retained for replication to other zones and for watches. Suffix:
-    /// its dot (unique write id).
+    /// its dot.
     Outbox = 0x80,
     /// An entry of a Raft log. Suffix: the zone and epoch from the group's id, then the log index.
     RaftEntry = 0x81,
@@ -171,8 +170,7 @@ pub enum RecordKind {
     /// A page of a Raft snapshot that is not installed yet. Suffix: the zone and epoch from the
     /// group's id, then the page number.
     StagedSnapshot = 0x84,
-    /// A key that changed in one generation (numbered snapshot) of a mirror. Suffix: the
-    /// generation, then the user key.
+    /// A key that changed in one generation of a mirror. Suffix: the generation, then the user key.
     MirrorChange = 0x90,
 }
 

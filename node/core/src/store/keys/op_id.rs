@@ -1,5 +1,5 @@
-//! The stored result of an operation. A retry with the same op id (idempotency key) returns this
-//! result instead of taking effect again.
+//! The stored result of an operation. A retry with the same op id returns this result instead of
+//! taking effect again.
 
 use bytes::Bytes;
 use meridian_causal::{CausalContext, Dot, MemberResult};
@@ -9,19 +9,17 @@ use crate::api::stored_reads::StoredReads;
 use crate::api::transaction::{ActionResult, TransactionAction};
 use crate::store::record::{self, RecordError};
 
-/// The result of an operation, retained under its op id (idempotency key) to answer retries. It is
-/// stored in a [`LogEntryOps`](super::LogEntryOps), together with the other operations of its log
-/// entry.
+/// The result of an operation, retained under its op id to answer retries. It is stored in a
+/// [`LogEntryOps`](super::LogEntryOps), together with the other operations of its log entry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OpIdRecord {
-    /// The dot (unique write id) that was assigned to the write.
+    /// The dot that was assigned to the write.
     pub dot: Dot,
     /// The causal context that the client can pass with its next write.
     pub context: CausalContext,
     /// The hash of the written key.
     pub key_hash: u64,
-    /// The timestamp in the operation's op id (idempotency key): the time at which the zone issued
-    /// that id.
+    /// The timestamp in the operation's op id: the time at which the zone issued that id.
     pub stamp_ms: u64,
     /// The result that a retry cannot reconstruct. Its encoding follows that of the other fields.
     #[serde(skip)]

@@ -1,6 +1,5 @@
-//! The outbox: the effects (committed writes) that a shard retains for replication to other zones
-//! and for watches. It is indexed by dot, the id of a write, which consists of the writing group's
-//! incarnation id and a counter.
+//! The outbox: the effects that a shard retains for replication to other zones and for watches. It
+//! is indexed by dot.
 //!
 //! Each record stores the total bytes that its incarnation has appended to the outbox, up to and
 //! including the record. The bytes between two counters are therefore the difference of two
@@ -28,16 +27,15 @@ const NUMBER_BYTES: usize = 8;
 /// Maps `[Outbox][keyspace][shard][incarnation u64 BE][counter u64 BE]` to an [`OutboxRecord`].
 pub struct OutboxKey;
 
-/// A committed write in the outbox (the replication backlog), with its byte offset among the writes
-/// of the same origin and its sequence number among the group's changes. Encoded as
+/// A committed write in the outbox, with its byte offset among the writes of the same origin and
+/// its sequence number among the group's changes. Encoded as
 /// `[bytes_through u64 BE][change u64 BE][effect]`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct OutboxRecord {
-    /// The total bytes of the earlier writes with the same incarnation (the id of the group that
-    /// made them), since this shard's group was created.
+    /// The total bytes of the earlier writes with the same incarnation, since this shard's group
+    /// was created.
     pub bytes_before: u64,
-    /// The total bytes of the writes with the same incarnation (the id of the group that made
-    /// them), up to and including this one.
+    /// The total bytes of the writes with the same incarnation, up to and including this one.
     pub bytes_through: u64,
     /// The write's sequence number among all changes that this group has applied, or 0 if the
     /// record has the older format without one.
@@ -46,7 +44,7 @@ pub struct OutboxRecord {
     pub effect: Effect,
 }
 
-/// A record of the outbox (the replication backlog) whose write has not been decoded.
+/// A record of the outbox whose write has not been decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RawOutboxRecord<'r> {
     /// The total bytes of the earlier writes of the same origin. See
@@ -73,7 +71,7 @@ impl OutboxKey {
         dot_key(RecordKind::Outbox, shard_prefix, dot)
     }
 
-    /// Extracts the write's dot (its unique id) from a storage key.
+    /// Extracts the write's dot from a storage key.
     pub fn dot(store_key: &[u8]) -> Result<Dot, Error> {
         decode_dot(store_key)
     }
@@ -89,8 +87,8 @@ impl OutboxKey {
         dot_range(RecordKind::Outbox, shard_prefix, incarnation, (first, last))
     }
 
-    /// Encodes a write as a record of the outbox (the replication backlog). Returns the record, and
-    /// `bytes_before` plus the encoded size of the write.
+    /// Encodes a write as a record of the outbox. Returns the record, and `bytes_before` plus the
+    /// encoded size of the write.
     pub fn encode_record(
         header: RecordHeader,
         bytes_before: u64,
@@ -116,8 +114,7 @@ impl OutboxKey {
         (Bytes::from(record), bytes_through)
     }
 
-    /// Decodes a record of the outbox (the replication backlog), including the write that it
-    /// contains.
+    /// Decodes a record of the outbox, including the write that it contains.
     pub fn decode_record(store_key: &[u8], record: &[u8]) -> Result<OutboxRecord, Error> {
         let frame = Self::parse_record(store_key, record)?;
         Ok(OutboxRecord {
@@ -128,8 +125,7 @@ impl OutboxKey {
         })
     }
 
-    /// Parses a record of the outbox (the replication backlog) without decoding the write that it
-    /// contains.
+    /// Parses a record of the outbox without decoding the write that it contains.
     pub fn parse_record<'r>(
         store_key: &[u8],
         record: &'r [u8],

@@ -1,5 +1,5 @@
-//! The index of tombstones in keys that have only tombstones, ordered by dot (unique write id).
-//! Garbage collection scans it, oldest first, for tombstones that can be dropped.
+//! The index of tombstones in keys that have only tombstones, ordered by dot. Garbage collection
+//! scans it, oldest first, for tombstones that can be dropped.
 
 use bytes::Bytes;
 use meridian_causal::{Dot, Incarnation};
@@ -19,7 +19,7 @@ impl TombstoneKey {
         dot_key(RecordKind::Tombstone, shard_prefix, dot)
     }
 
-    /// Extracts the tombstone's dot (its unique write id) from a storage key.
+    /// Extracts the tombstone's dot from a storage key.
     pub fn dot(store_key: &[u8]) -> Result<Dot, Error> {
         decode_dot(store_key)
     }
@@ -54,7 +54,7 @@ impl TombstoneKey {
     }
 }
 
-/// Builds a storage key whose suffix is a dot (unique write id).
+/// Builds a storage key whose suffix is a dot.
 pub(super) fn dot_key(kind: RecordKind, shard_prefix: ShardPrefix, dot: Dot) -> Vec<u8> {
     let mut key = begin_key(kind, shard_prefix, 16);
     key.extend_from_slice(&dot.incarnation.raw().to_be_bytes());
@@ -62,7 +62,7 @@ pub(super) fn dot_key(kind: RecordKind, shard_prefix: ShardPrefix, dot: Dot) -> 
     key
 }
 
-/// Extracts the dot (unique write id) that is the suffix of a storage key.
+/// Extracts the dot that is the suffix of a storage key.
 pub(super) fn decode_dot(store_key: &[u8]) -> Result<Dot, Error> {
     let raw = u128::from_be_bytes(id_suffix(store_key)?);
     let [incarnation, counter] =

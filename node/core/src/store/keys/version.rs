@@ -50,14 +50,13 @@ impl VersionKey {
         (build_key(RecordKind::Version, shard_prefix, from), end)
     }
 
-    /// Encodes a sibling set without a summary of subkeys (separately stored components, such as
-    /// map fields). It is used for a subkey itself, and for a key that has none.
+    /// Encodes a sibling set without a summary of subkeys. It is used for a subkey itself, and for
+    /// a key that has none.
     pub fn encode_record(header: RecordHeader, set: &SiblingSet) -> Bytes {
         Self::encode_with_summary(header, set, None, None)
     }
 
-    /// Encodes the record of a key, with the summary of its subkeys (separately stored components,
-    /// such as map fields) if it has any.
+    /// Encodes the record of a key, with the summary of its subkeys if it has any.
     pub fn encode_with_summary(
         header: RecordHeader,
         set: &SiblingSet,
@@ -122,8 +121,7 @@ impl VersionKey {
             .map_err(corruption_at(store_key))
     }
 
-    /// Decodes only the summary of a key's subkeys (separately stored components, such as map
-    /// fields). Returns `None` if the key has none.
+    /// Decodes only the summary of a key's subkeys. Returns `None` if the key has none.
     pub fn subkey_summary(store_key: &[u8], record: &[u8]) -> Result<Option<SubkeySummary>, Error> {
         if record.first() == Some(&FORMAT) {
             return Ok(None);
@@ -155,9 +153,8 @@ impl VersionKey {
     }
 }
 
-/// A summary of a key's subkeys (separately stored components, such as map fields), which a replica
-/// can use without reading them. Each replica derives it from the subkeys, and it is not replicated
-/// between zones.
+/// A summary of a key's subkeys, which a replica can use without reading them. Each replica derives
+/// it from the subkeys, and it is not replicated between zones.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SubkeySummary {
     /// The number of subkeys, such as map fields, that have a record, including tombstones.

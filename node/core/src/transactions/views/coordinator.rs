@@ -1,5 +1,5 @@
-//! Opens a view, a read snapshot of an entire keyspace. The coordinator asks each shard's leader to
-//! take (*pin*) a snapshot, then asks each to confirm it, and starts again if a step fails.
+//! Opens a view. The coordinator asks each shard's leader to take (*pin*) a snapshot, then asks
+//! each to confirm it, and starts again if a step fails.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,13 +21,12 @@ use crate::time::Now;
 use crate::tracker::wait_reason::{InternalWait, ViewPinTarget};
 use crate::tracker::{CallTarget, InternalCall, RequestTracker};
 
-/// The maximum number of attempts to open a view (a keyspace-wide read snapshot) before the client
-/// receives an error.
+/// The maximum number of attempts to open a view before the client receives an error.
 const OPEN_ATTEMPTS_MAX: u32 = 4;
 
-/// The number of bits by which the random id of a view (a keyspace-wide read snapshot) shrinks with
-/// each attempt to open it. To prevent deadlocks, a view may wait only for concurrent views with
-/// greater ids, so a smaller id makes the next attempt more likely to succeed.
+/// The number of bits by which the random id of a view shrinks with each attempt to open it. To
+/// prevent deadlocks, a view may wait only for concurrent views with greater ids, so a smaller id
+/// makes the next attempt more likely to succeed.
 const ATTEMPT_BITS: u32 = 4;
 
 /// How long the shards may take to respond to a request to take or confirm their snapshot, in
@@ -40,7 +39,7 @@ const MULTI_ZONE_STEP_MS: u64 = 700;
 /// Replaces `MULTI_ZONE_STEP_MS` on long links. It exceeds the time for which a pin holds responses.
 const STEP_ROUND_TRIPS: u64 = 5;
 
-/// The state of a view (a read snapshot of an entire keyspace) that this core is opening.
+/// The state of a view that this core is opening.
 #[derive(Debug)]
 pub(crate) struct ViewCoordinator {
     keyspace: KeyspaceId,
@@ -62,8 +61,8 @@ impl ViewCoordinator {
 }
 
 impl ViewTable {
-    /// Starts to open a view, a read snapshot of an entire keyspace. Returns the `ViewPin` calls
-    /// that ask each shard's leader to take its snapshot.
+    /// Starts to open a view. Returns the `ViewPin` calls that ask each shard's leader to take its
+    /// snapshot.
     pub(crate) fn open(
         &mut self,
         node: &NodeContext,

@@ -45,14 +45,13 @@ use crate::ids::{GroupId, KeyspaceId, RequestId};
 pub(crate) use participant::PinnedView;
 pub(crate) use reads::blocking_transactions;
 
-/// A core's state for views (read snapshots of an entire keyspace): those that it is opening as
-/// coordinator, and those for which it holds shard snapshots.
+/// A core's state for views: those that it is opening as coordinator, and those for which it holds
+/// shard snapshots.
 #[derive(Default)]
 pub(crate) struct ViewTable {
-    /// The views (keyspace-wide read snapshots) that this core is opening, by view id.
+    /// The views that this core is opening, by view id.
     opening: BTreeMap<u64, ViewCoordinator>,
-    /// The store snapshots that this core holds for views (keyspace-wide read snapshots), by view
-    /// id.
+    /// The store snapshots that this core holds for views, by view id.
     pinned: BTreeMap<u64, PinnedView>,
     /// The `ViewPin` requests that wait for the keyspace's leaders to apply entries.
     pending_pins: BTreeMap<KeyspaceId, Vec<RequestId>>,
@@ -64,8 +63,7 @@ pub(crate) struct ViewTable {
 }
 
 impl ViewTable {
-    /// Returns the store snapshot that this core holds for a view (a keyspace-wide read snapshot),
-    /// if the view is still open.
+    /// Returns the store snapshot that this core holds for a view, if the view is still open.
     pub(crate) fn pinned_mut(&mut self, id: u64) -> Option<&mut PinnedView> {
         self.pinned.get_mut(&id)
     }
@@ -78,8 +76,8 @@ impl ViewTable {
         self.blocked.retain(|_, blocked| blocked.group != group);
     }
 
-    /// Abandons all views (keyspace-wide read snapshots) that are being opened, after a store
-    /// failure. Returns the request senders that wait for them.
+    /// Abandons all views that are being opened, after a store failure. Returns the request senders
+    /// that wait for them.
     pub(crate) fn take_origins(&mut self) -> Vec<RequestOrigin> {
         let opening = std::mem::take(&mut self.opening);
         opening.values().map(ViewCoordinator::origin).collect()

@@ -1,5 +1,5 @@
-//! One core's part in a view, a read snapshot of an entire keyspace. The core takes (*pins*) a
-//! snapshot of its store, and tracks the transactions that were prepared in that snapshot.
+//! One core's part in a view. The core takes (*pins*) a snapshot of its store, and tracks the
+//! transactions that were prepared in that snapshot.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -29,8 +29,8 @@ use crate::time::Now;
 use crate::tracker::wait_reason::WaitReason;
 use crate::tracker::{RequestTracker, RoutedRequest};
 
-/// One core's share of a view (a keyspace-wide read snapshot): a snapshot of the store for the
-/// groups that the core led when it was taken.
+/// One core's share of a view: a snapshot of the store for the groups that the core led when it was
+/// taken.
 pub(crate) struct PinnedView {
     view: Arc<dyn View>,
     expires_ns: u64,
@@ -84,9 +84,8 @@ impl PinnedView {
             .collect()
     }
 
-    /// Returns a group's share of a cut (a consistent copy of all shards): the log index of its
-    /// snapshot and, once all its prepared transactions have committed or aborted, the state to
-    /// read. Extends the lifetime of the view.
+    /// Returns a group's share of a cut: the log index of its snapshot and, once all its prepared
+    /// transactions have committed or aborted, the state to read. Extends the lifetime of the view.
     ///
     /// Returns `None` if this snapshot does not include the group, or if not all shards are known
     /// to have taken theirs.
@@ -152,9 +151,8 @@ impl PinnedView {
 }
 
 impl ViewTable {
-    /// Handles `ViewPin`, the request to take a shard's snapshot for a view (a keyspace-wide read
-    /// snapshot). The first request for a view takes one snapshot for all groups of the keyspace
-    /// that this core leads.
+    /// Handles `ViewPin`, the request to take a shard's snapshot for a view. The first request for
+    /// a view takes one snapshot for all groups of the keyspace that this core leads.
     pub(super) fn handle_pin(
         &mut self,
         node: &NodeContext,
@@ -347,9 +345,8 @@ impl ViewTable {
         }
     }
 
-    /// Extends the lifetime of the view (keyspace-wide read snapshot) from which a backup reads. A
-    /// backup reads from its view for as long as it needs, and keeps sending requests to all shards
-    /// in the meantime.
+    /// Extends the lifetime of the view from which a backup reads. A backup reads from its view for
+    /// as long as it needs, and keeps sending requests to all shards in the meantime.
     pub(crate) fn extend_for_backup(&mut self, now: Now, id: u64) {
         if let Some(view) = self.pinned.get_mut(&id) {
             view.expires_ns = now.after_ms(VIEW_MS_MAX);
@@ -363,8 +360,8 @@ impl ViewTable {
         }
     }
 
-    /// Drops the views (keyspace-wide read snapshots) that have expired, and those that were not
-    /// confirmed within the time for which a group may hold back its responses.
+    /// Drops the views that have expired, and those that were not confirmed within the time for
+    /// which a group may hold back its responses.
     pub(crate) fn tick(&mut self, now: Now, groups: &mut Groups, awake: &[GroupId]) {
         let mut expired = Vec::new();
         for group_id in awake {

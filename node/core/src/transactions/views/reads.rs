@@ -1,5 +1,5 @@
-//! Reads from a view (a keyspace-wide read snapshot), and linearizable reads that must wait for
-//! prepared transactions to commit or abort.
+//! Reads from a view, and linearizable reads that must wait for prepared transactions to commit or
+//! abort.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -30,7 +30,7 @@ pub(crate) struct BlockedRead {
     blocked_by: BTreeSet<TransactionId>,
     source: BlockedReadSource,
     /// The group's applied index when the read was blocked by prepared transactions, or 0 for a
-    /// read from a view (a keyspace-wide read snapshot).
+    /// read from a view.
     applied: u64,
 }
 
@@ -40,7 +40,7 @@ enum BlockedReadSource {
     /// A store snapshot from when the read was blocked, overlaid with the records of the blocking
     /// transactions that commit.
     Pinned(PinnedSnapshot),
-    /// The view (keyspace-wide read snapshot) with this id.
+    /// The view with this id.
     View(u64),
 }
 
@@ -134,9 +134,8 @@ fn is_multi_key(query: &Query) -> bool {
 }
 
 impl ViewTable {
-    /// Handles a read from a view (a keyspace-wide read snapshot) for which this core holds the
-    /// shard's snapshot. Returns the read if it can be served now, or `None` if it was rejected or
-    /// waits for prepared transactions.
+    /// Handles a read from a view for which this core holds the shard's snapshot. Returns the read
+    /// if it can be served now, or `None` if it was rejected or waits for prepared transactions.
     pub(crate) fn read_from_view(
         &mut self,
         tracker: &mut RequestTracker,

@@ -153,9 +153,8 @@ impl SimulatedZones {
     /// `local` each give a node and a key.
     ///
     /// The `remote` node writes its key. Its messages then reach the `local` node together with a
-    /// write of the `local` key. For each turn (event-loop iteration) of the `local` node, returns
-    /// whether the local write had been acknowledged by then, and whether the remote write had been
-    /// merged.
+    /// write of the `local` key. For each turn of the `local` node, returns whether the local write
+    /// had been acknowledged by then, and whether the remote write had been merged.
     pub(crate) fn write_during_merge(
         &mut self,
         remote: (usize, &str),
@@ -196,8 +195,8 @@ impl SimulatedZones {
         turns
     }
 
-    /// Submits a write to a node and returns the turn (event-loop iteration) that the node starts
-    /// for it. The turn's write batch is not written to the engine.
+    /// Submits a write to a node and returns the turn that the node starts for it. The turn's write
+    /// batch is not written to the engine.
     pub(crate) fn begin_write(&mut self, node: usize, key: &str, text: &str) -> TurnBatch {
         let content = Content::Value(Bytes::copy_from_slice(text.as_bytes()));
         let request = Request::from(self.build_write(node, key, content));

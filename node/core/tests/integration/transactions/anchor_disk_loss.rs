@@ -1,5 +1,5 @@
-//! Tests for a multi-shard transaction whose anchor shard (the one that stores the decision to
-//! commit or abort) loses its only disk before the other shards have received that decision.
+//! Tests for a multi-shard transaction whose anchor shard loses its only disk before the other
+//! shards have received that decision.
 
 use meridian_causal::ZoneId;
 use meridian_core::api::node_requests::{NodeAdd, NodeRequest};

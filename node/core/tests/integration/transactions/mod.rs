@@ -1,5 +1,5 @@
-//! Tests for cross-shard transactions, views (keyspace-wide read snapshots) and full disks in a
-//! zone of three nodes, and the harness that these tests share.
+//! Tests for cross-shard transactions, views and full disks in a zone of three nodes, and the
+//! harness that these tests share.
 //!
 //! A test can delay selected messages, and can crash a node
 //! in the very step in which it reaches a given protocol stage.

@@ -1,6 +1,5 @@
-//! Tests for views (read-only snapshots of a keyspace) over several shards, and for the view
-//! barrier, which withholds responses while a view is being opened so that the snapshot is
-//! consistent.
+//! Tests for views over several shards, and for the view barrier, which withholds responses while a
+//! view is being opened so that the snapshot is consistent.
 
 use super::*;
 

@@ -62,7 +62,7 @@ pub(super) fn is_end(file: &[u8], offset: usize) -> bool {
 }
 
 /// Parses the record at `offset`. On failure, returns the offset of the record's first invalid
-/// fragment (the part of a record that lies in one block).
+/// fragment.
 pub(super) fn parse_record(file: &[u8], offset: usize) -> Result<WalRecord, usize> {
     let mut bytes = Vec::new();
     let mut fragment_offset = next_header_offset(offset);

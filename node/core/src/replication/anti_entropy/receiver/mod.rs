@@ -1,19 +1,17 @@
-//! The receiving side of anti-entropy, by which a group catches up when the sender's replication
-//! backlog (its outbox) no longer has the missing writes (rule 11).
+//! The receiving side of anti-entropy, by which a group catches up when the sender's outbox no
+//! longer has the missing writes (rule 11).
 //!
 //! The receiver drives a round:
 //!
-//! 1. It opens a view (a read-only snapshot) at the sender, with version vector S, and logs
-//!    `AntiEntropyBegin(S)`.
+//! 1. It opens a view at the sender, with version vector S, and logs `AntiEntropyBegin(S)`.
 //! 2. It compares the hashes of the view's key ranges with its own, and fetches and joins the key
 //!    states that differ.
-//! 3. It fetches the op ids (idempotency keys) that the view stores for the missing writes.
+//! 3. It fetches the op ids that the view stores for the missing writes.
 //! 4. It logs `AntiEntropyEnd(S)`, which raises its vector to the maximum of both vectors.
 //!
-//! Until the round ends, the shard merges no individually replicated writes of an incarnation (a
-//! zone's write sequence) in which S is ahead. If the view is lost or the receiver's leader
-//! changes, the round restarts with a new view. Completed joins are kept, because joins are
-//! idempotent and commutative.
+//! Until the round ends, the shard merges no individually replicated writes of an incarnation in
+//! which S is ahead. If the view is lost or the receiver's leader changes, the round restarts with
+//! a new view. Completed joins are kept, because joins are idempotent and commutative.
 
 mod responses;
 
@@ -198,7 +196,7 @@ enum AntiEntropyPhase {
     ComparingKeys(Vec<RangeKeyHashes>),
     /// Waiting for the keys and sibling sets in this key range.
     FetchingStates(Bytes, Bytes),
-    /// Waiting for a page of the sender's op ids (idempotency keys), starting at this position.
+    /// Waiting for a page of the sender's op ids, starting at this position.
     FetchingOpIds(Bytes),
     /// Waiting for the proposed `AntiEntropyEnd` to be applied.
     Ending,
@@ -328,7 +326,7 @@ impl AntiEntropyReceiver {
     }
 
     /// Advances the anti-entropy round if the log entries that it waits for have been applied.
-    /// Called after a turn (one iteration of the event loop).
+    /// Called after a turn.
     pub(in crate::replication) fn advance_after_turn(
         &mut self,
         proposer: &mut Proposer<'_>,

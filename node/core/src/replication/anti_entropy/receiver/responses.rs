@@ -172,8 +172,8 @@ impl AntiEntropyReceiver {
         self.send_request(group, receiver, context);
     }
 
-    /// Proposes to store a page of op ids (idempotency keys) received from the sender. Then
-    /// requests the next page, or proposes the end of the anti-entropy round.
+    /// Proposes to store a page of op ids received from the sender. Then requests the next page, or
+    /// proposes the end of the anti-entropy round.
     fn handle_op_ids(
         &mut self,
         proposer: &mut Proposer<'_>,

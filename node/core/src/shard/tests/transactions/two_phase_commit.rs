@@ -1,5 +1,5 @@
 //! Tests of a shard's steps in two-phase commit: preparing and locking its part of a transaction,
-//! deciding the outcome as the coordinating (anchor) shard, and committing or aborting the part.
+//! deciding the outcome as the anchor shard, and committing or aborting the part.
 
 use super::*;
 use crate::store::keys::VersionKey;

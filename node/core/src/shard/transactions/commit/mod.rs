@@ -10,10 +10,9 @@
 //!   numbers;
 //! * a part that was prepared successfully can always be committed, because its conditions were
 //!   checked and its keys are locked;
-//! * a part takes effect at most once. The attempt's id is recorded with the op ids (idempotency
-//!   keys), so a prepare that arrives after its attempt took effect is rejected. A prepare that
-//!   arrives after its attempt was aborted holds its locks until the shard has queried the anchor
-//!   shard.
+//! * a part takes effect at most once. The attempt's id is recorded with the op ids, so a prepare
+//!   that arrives after its attempt took effect is rejected. A prepare that arrives after its
+//!   attempt was aborted holds its locks until the shard has queried the anchor shard.
 
 mod two_phase;
 
@@ -42,7 +41,7 @@ use crate::store::txn_records::IntentWrite;
 
 /// The marker that shows that a transaction ran its `then` branch, as `OTHERWISE_MARK` does for the
 /// other branch. It takes the place of the key hash in the record that deduplicates retries by op
-/// id (idempotency key).
+/// id.
 ///
 /// No key hash is looked up under a transaction's op id. If a client reuses the op id for a put,
 /// the probability of a collision is 1 in 2^63.
@@ -54,8 +53,8 @@ pub(in crate::shard) const fn is_transaction(record: &OpIdRecord) -> bool {
     matches!(record.key_hash, THEN_MARK | OTHERWISE_MARK)
 }
 
-/// The outcome of this shard's part of a two-phase commit, with the records that it wrote. Read
-/// snapshots (views) that were opened while the part was still prepared need it.
+/// The outcome of this shard's part of a two-phase commit, with the records that it wrote. Views
+/// that were opened while the part was still prepared need it.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ResolvedTxnPart {
     /// The id of the transaction attempt.
@@ -343,8 +342,7 @@ impl Applier<'_, '_, '_> {
         self.load_key(&write.key)
     }
 
-    /// Applies a transaction's checked writes, and returns the dot (write id) and causal context of
-    /// each.
+    /// Applies a transaction's checked writes, and returns the dot and causal context of each.
     fn apply_plan(
         &mut self,
         plan: WritePlan,

@@ -117,8 +117,8 @@ impl Applier<'_, '_, '_> {
         })
     }
 
-    /// Applies the part of a transaction that belongs to the deciding (anchor) shard of a two-phase
-    /// commit, and stores the commit decision. `others` are the reads of the other shards.
+    /// Applies the part of a transaction that belongs to the anchor shard of a two-phase commit,
+    /// and stores the commit decision. `others` are the reads of the other shards.
     pub(in crate::shard) fn apply_decision(
         &mut self,
         op: &DecideOp,
@@ -173,8 +173,8 @@ impl Applier<'_, '_, '_> {
         Ok(Ok(self.txn_response(op.op_id, holds, results, parts)))
     }
 
-    /// Returns a placeholder dot (write id) and causal context for the record that deduplicates
-    /// retries of a transaction that wrote nothing in this shard.
+    /// Returns a placeholder dot and causal context for the record that deduplicates retries of a
+    /// transaction that wrote nothing in this shard.
     fn placeholder_receipt(&self) -> (Dot, CausalContext) {
         let own = self.meta.incarnation;
         let counter = self.meta.received.get(own).max(1);
