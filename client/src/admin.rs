@@ -177,7 +177,7 @@ impl NodeAdmin {
         invoke node_remove = remove: NodeRemoveRequest => NodeResponse;
         /// Adds a zone that has no nodes yet.
         invoke zone_add = add_zone: ZoneAddRequest => ZoneAddResponse;
-        /// Adds a witness zone, whose nodes store no keys but vote in the Raft groups of the
+        /// Adds a witness zone, whose nodes serve no keys but vote in the Raft groups of the
         /// cluster's metadata and of `sync` keyspaces with two sites.
         invoke witness_add = add_witness: ZoneAddRequest => ZoneAddResponse;
         /// Removes a zone that has no nodes and no keyspaces.

@@ -73,10 +73,11 @@ impl ClientBuilder {
         self
     }
 
-    /// Sets the client's zone, whose nodes receive its requests first.
+    /// Sets the client's zone, whose nodes receive its requests first. Other zones are still used
+    /// for failover, unless you call [`stay_in_zone`](Self::stay_in_zone).
     ///
     /// The default is the zone of the nearest reachable endpoint. Among endpoints that are about
-    /// equally near, the first in the list is chosen. A witness zone, which stores no keys, is not
+    /// equally near, the first in the list is chosen. A witness zone, which serves no keys, is not
     /// chosen while a zone with data exists.
     #[must_use]
     pub fn zone(mut self, zone: impl Into<String>) -> Self {

@@ -32,7 +32,8 @@ impl Client {
     /// Concurrent adds in different zones are summed and never conflict. A put or delete of the key
     /// replaces only the adds that it has seen.
     ///
-    /// An add never fails over to another zone, where a retry would be counted a second time.
+    /// An add fails over to another zone only in a `sync` keyspace. In an `async` keyspace, the
+    /// other zone would count a retry a second time.
     pub fn add<K: AsRef<[u8]>>(
         &self,
         key: K,

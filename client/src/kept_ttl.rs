@@ -20,7 +20,7 @@ impl Client {
     /// Stores a value that expires when the current one would have, like `SET KEEPTTL` in Redis.
     ///
     /// If the key is in conflict, the value expires with the longest-lived sibling, and an unconditional put replaces all
-    /// siblings. The write is conditional, so it never fails over to another zone.
+    /// siblings. The write is conditional, so it fails over to another zone only in a `sync` keyspace.
     pub async fn put_keeping_ttl(
         &self,
         key: impl AsRef<[u8]>,

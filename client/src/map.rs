@@ -105,7 +105,7 @@ impl Client {
     /// `options.intent` is not the default, the versions that a put with the same options would
     /// replace are deleted first.
     ///
-    /// This write never fails over to another zone.
+    /// This write fails over to another zone only in a `sync` keyspace.
     pub fn change_fields<K: AsRef<[u8]>>(
         &self,
         key: K,

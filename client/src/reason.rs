@@ -102,14 +102,14 @@ reasons! {
     NOT_LEADER,
     /// A quorum of the shard's replicas is unreachable.
     NO_QUORUM,
-    /// The node cannot serve a watch because it has no complete replica of one of the shards.
+    /// The node cannot serve a watch because it has no complete replica of one of the shards, and
+    /// an unfinished upgrade keeps it from reading another node's.
     NO_REPLICA,
-    /// The write's op id (idempotency key) was already used for a write to a different key.
+    /// The write's op id was already used for a write to a different key.
     OP_ID_REUSED,
     /// The increment would overflow the counter, which is a signed 64-bit integer.
     OUT_OF_RANGE,
-    /// The operation may or may not have taken effect. Retry it with the same op id (idempotency
-    /// key) to find out.
+    /// The operation may or may not have taken effect. Retry it with the same op id to find out.
     OUTCOME_UNKNOWN,
     /// A queue on the node is full, or the node has reached its connection limit.
     OVERLOADED,

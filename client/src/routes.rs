@@ -25,7 +25,7 @@ pub(crate) struct RouteNode {
     pub(crate) zone: String,
     pub(crate) addr: String,
     pub(crate) link: Arc<Link>,
-    /// Whether the node's zone is a witness, which stores no keys.
+    /// Whether the node's zone is a witness, which serves no keys.
     is_witness: bool,
 }
 
@@ -197,7 +197,7 @@ impl RoutingTable {
     ///
     /// The shard's presumed leader comes first, then the other nodes of the client's zone. With
     /// [`RoutingScope::AnyZone`], the nodes of other zones follow, except those of witness zones,
-    /// which store no keys.
+    /// which serve no keys.
     pub(crate) fn candidates(
         &self,
         keyspace: &str,
@@ -234,7 +234,7 @@ impl RoutingTable {
     }
 }
 
-/// Returns whether a zone is a witness, which votes in Raft groups but stores no keys.
+/// Returns whether a zone is a witness, which votes in Raft groups but serves no keys.
 pub(crate) fn is_witness(topology: &TopologyResponse, zone: &str) -> bool {
     topology
         .zones
@@ -243,7 +243,7 @@ pub(crate) fn is_witness(topology: &TopologyResponse, zone: &str) -> bool {
 }
 
 /// Returns the zone to use for a client that has not configured one: the zone of the node that sent
-/// `topology`. If that is a witness zone, which stores no keys, returns the first zone that has
+/// `topology`. If that is a witness zone, which serves no keys, returns the first zone that has
 /// nodes and stores keys.
 fn default_zone(topology: &TopologyResponse) -> &str {
     if !is_witness(topology, &topology.zone) {

@@ -91,7 +91,7 @@ pub(crate) async fn discover_initial(
     Ok(topology)
 }
 
-/// Requests the topology from the nearest node that stores keys, and so is not in a vote-only
+/// Requests the topology from the nearest node that serves keys, and so is not in a
 /// witness zone. Among equally near nodes, configured endpoints are preferred, in the order in
 /// which they were given.
 async fn fetch_data_zone_topology(

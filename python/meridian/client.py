@@ -467,10 +467,11 @@ def connect(
 
     Without any: by those in KV_ENDPOINTS, or else by 127.0.0.1:7400.
 
-    zone: whose nodes are asked first; the others only when they do not answer. Without it, that of the nearest node.
+    zone: the preferred zone, by default that of the nearest endpoint.
+        The client fails over if that zone cannot serve a request.
     keyspace: the one that the client itself stands for.
     timeout: of every call, retries included; of this one, too.
-    stay_in_zone: never asks another zone.
+    stay_in_zone: disables failover to other zones.
     forward: where a zone only mirrors a keyspace, its nodes forward what is for the home zone.
     via_endpoint: sends all calls through the endpoints, such as a load balancer.
     cert, ca: a certificate of one's own, and that of the CA, to speak TLS.

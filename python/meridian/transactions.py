@@ -79,7 +79,7 @@ class Attempts:
 class View:
     """A whole keyspace at one point in time, for as long as the `with` block; at most 30 seconds.
 
-    It blocks no writer.
+    It takes no locks, but opening it briefly delays the responses to other requests in the keyspace.
     """
 
     def __init__(self, keyspace: _native.Keyspace) -> None:

@@ -111,7 +111,7 @@ pub(crate) struct GlobalArgs {
         value_parser = parse::non_empty("omit --endpoints to use KV_ENDPOINTS or the profile")
     )]
     pub(crate) endpoints: Vec<String>,
-    /// Zone to send requests to [default: the zone of the nearest reachable endpoint] [env: KV_ZONE]
+    /// Zone to send requests to. Disables failover to other zones [default: the zone of the nearest reachable endpoint] [env: KV_ZONE]
     #[arg(long, global = true, value_parser = parse::non_empty("omit --zone to use the nearest zone"))]
     pub(crate) zone: Option<String>,
     /// Keyspace to operate on [default: the keyspace named `default`] [env: KV_KEYSPACE]

@@ -136,7 +136,7 @@ pub(crate) enum ZoneCommand {
         /// Zone name
         #[arg(value_parser = parse::name)]
         name: String,
-        /// Add a witness zone, which votes in Raft groups but stores no keys. Use it as the tiebreaker of a two-site cluster
+        /// Add a witness zone, which votes in Raft groups but serves no keys. Use it as the tiebreaker of a two-site cluster
         #[arg(long)]
         witness: bool,
     },

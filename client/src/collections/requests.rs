@@ -44,7 +44,7 @@ fn wrong_type() -> Error {
 impl Client {
     /// Runs an operation on the collection at `key`, with `read` if it only reads, and otherwise with `write`.
     ///
-    /// A TTL in `write` replaces the collection's. A write never fails over to another zone.
+    /// A TTL in `write` replaces the collection's. A write fails over to another zone only in a `sync` keyspace.
     pub async fn run<T>(
         &self,
         key: impl AsRef<[u8]>,

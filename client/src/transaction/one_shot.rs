@@ -309,7 +309,7 @@ impl Client {
 
     /// Deletes all versions of a key that this zone has, and returns whether the key existed.
     ///
-    /// It is a transaction, so it never fails over to another zone.
+    /// It is a transaction, so it fails over to another zone only in a `sync` keyspace.
     pub async fn delete_if_exists(&self, key: impl AsRef<[u8]>) -> Result<bool, Error> {
         let key = copy_bytes(key);
         let delete = Action::Delete {

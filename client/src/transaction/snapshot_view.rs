@@ -1,6 +1,6 @@
 //! Views: read-only snapshots of a whole keyspace, held open by the nodes of the client's zone.
 //!
-//! A view does not block writers, and writers do not abort it. It is lost when it expires or when a
+//! A view takes no locks, and writers do not abort it. It is lost when it expires or when a
 //! node that holds part of it stops. Data that was read before the loss remains valid.
 
 use std::sync::Arc;
@@ -22,8 +22,8 @@ use crate::results::Versions;
 use crate::scan::Scan;
 use crate::unary_calls::{self, NodeChoice, UnaryAttempt};
 
-/// A consistent, read-only snapshot of a keyspace. It does not block writers, and is closed when
-/// dropped.
+/// A consistent, read-only snapshot of a keyspace. It takes no locks, and is closed when
+/// dropped. Opening it briefly delays the responses to other requests in the keyspace.
 ///
 /// Reads fail with `VIEW_LOST` after the view has expired or a node that holds part of it has
 /// stopped.
