@@ -50,8 +50,8 @@ pub use node_file::{ConfigFile, LogFormat};
 pub use scrub::ScrubConfig;
 pub use tls::{TlsConfig, TlsMode};
 
-/// Maximum number of core threads, which run the shards' Raft groups. It exceeds the number of CPUs
-/// of any machine that a node is meant to run on.
+/// Maximum number of core threads. It exceeds the number of CPUs of any machine that a node is
+/// meant to run on.
 const CORE_THREADS_MAX: u32 = 256;
 
 /// Maximum number of keyspaces that Redis clients can select by database number. It exceeds the
@@ -107,8 +107,7 @@ pub struct NodeConfig {
     pub redis_retry_timeout: Option<Duration>,
     /// The duration from which a request enters the slow log.
     pub slow_request_threshold: Duration,
-    /// Combined rate limit for all parallel reads (keyspace scans that are split into parts) on
-    /// this node, in bytes per second.
+    /// Combined rate limit for all parallel reads on this node, in bytes per second.
     pub parts_bytes_per_s: u64,
     /// The command that the web console runs to test the restore of a backup.
     pub rehearse_command: Vec<String>,
@@ -131,8 +130,7 @@ pub struct NodeConfig {
     /// Size and retention limits, such as those of the Raft log, the replication backlog and the
     /// record cache.
     pub bounds: ConfigurableLimits,
-    /// Whether the feature level (the cluster-wide version that enables a new release's features)
-    /// is raised only on an operator's command, instead of automatically.
+    /// Whether the feature level is raised only on an operator's command, instead of automatically.
     pub manual_upgrade: bool,
     /// Options of the RocksDB store.
     pub store: meridian_storage::RocksOptions,
@@ -385,8 +383,7 @@ fn core_threads(configured: Option<u32>, memory: MemoryBudget) -> Result<u32, Co
     Ok(u32::try_from(validated).unwrap_or(CORE_THREADS_MAX))
 }
 
-/// Returns the configured default shard count, or else derives it from the number of core threads
-/// (which run the shards).
+/// Returns the configured default shard count, or else derives it from the number of core threads.
 ///
 /// Two shards per core thread spread the load evenly. The minimum of five allows for a later move
 /// to a larger machine. The default is no higher because each shard is a Raft group that adds work

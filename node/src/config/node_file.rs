@@ -66,7 +66,7 @@ pub struct ConfigFile {
     pub grants: GrantPolicy,
     /// Allows faults to be injected into the links between zones.
     pub allow_fault_injection: bool,
-    /// Number of core threads, which run the shards' Raft groups. The default is one per CPU.
+    /// Number of core threads. The default is one per CPU.
     pub core_threads: Option<u32>,
     /// The memory to which the node sizes its caches and buffers, or 0 for no limit. The default is the
     /// limit of its cgroup.
@@ -94,8 +94,7 @@ pub struct ConfigFile {
     pub redis_answer_ms: Option<u64>,
     /// The duration from which a request enters the slow log, in milliseconds.
     pub slow_request_ms: u64,
-    /// Combined rate limit for all parallel reads (keyspace scans that are split into parts) on
-    /// this node, in bytes per second.
+    /// Combined rate limit for all parallel reads on this node, in bytes per second.
     pub parts_bytes_per_s: u64,
     /// Number of shards of a keyspace that is created without a shard count.
     pub default_shards: Option<u16>,

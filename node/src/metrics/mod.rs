@@ -273,7 +273,7 @@ impl Metrics {
         );
         all.register(
             "read_siblings",
-            "Number of siblings (concurrent versions, including tombstones) found by each single-key read",
+            "Number of siblings, including tombstones, found by each single-key read",
             self.siblings.clone(),
         );
         all.register(
@@ -400,7 +400,7 @@ impl Metrics {
         );
         all.register(
             "copies_missing",
-            "Replicas that are missing or incomplete in the Raft groups that this node leads. Also counts mirrors (read-only copies) \
+            "Replicas that are missing or incomplete in the Raft groups that this node leads. Also counts mirrors \
              that are missing on this node",
             self.replicas_missing.clone(),
         );
