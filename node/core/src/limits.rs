@@ -437,7 +437,7 @@ pub const READ_VIEWS_MAX: usize = 1024;
 pub const VIEW_MS_MAX: u64 = 30_000;
 
 /// Maximum time that write acknowledgments are delayed while a view opens. After that, the view is
-/// abandoned.
+/// abandoned. See also [`MULTI_ZONE_BARRIER_MS_MAX`].
 pub const VIEW_BARRIER_MS_MAX: u64 = 50;
 
 /// Time for which a core allows views [`MULTI_ZONE_BARRIER_MS_MAX`] after a confirmation has arrived too late.

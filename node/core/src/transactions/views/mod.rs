@@ -4,7 +4,7 @@
 //! coordinator -> leader of each shard
 //!
 //! ViewPin      takes a snapshot of the store, and from then on holds back
-//!              the group's responses (leader::view_barrier)              -> ViewPinned
+//!              the group's responses (leader::read_view_barrier)         -> ViewPinned
 //! ViewConfirm  releases the responses; a read index proves that no other
 //!              replica has led the group since the pin                   -> ViewConfirmed
 //! ```
