@@ -21,7 +21,7 @@ groups:
         labels: { severity: page }
         annotations:
           summary: "All nodes in zone {{ $labels.zone }} are down or unreachable from Prometheus"
-          todo: "Check the zone's network and machines. The other zones keep serving. If the zone is permanently lost, follow docs/operations/disaster-recovery.md to replace its nodes or to remove it with `kv zone retire {{ $labels.zone }}`."
+          todo: "Check the zone's network and machines. The other zones keep serving. If the zone is permanently lost, follow docs/operations/lost-zone.md to replace its nodes or to remove it with `kv zone retire {{ $labels.zone }}`."
 
       - alert: MeridianNodeDown
         expr: meridian:node_up == 0

@@ -292,7 +292,7 @@ tests:
           - exp_labels: { severity: page, cluster: shop, zone: b }
             exp_annotations:
               summary: "All nodes in zone b are down or unreachable from Prometheus"
-              todo: "Check the zone's network and machines. The other zones keep serving. If the zone is permanently lost, follow docs/operations/disaster-recovery.md to replace its nodes or to remove it with `kv zone retire b`."
+              todo: "Check the zone's network and machines. The other zones keep serving. If the zone is permanently lost, follow docs/operations/lost-zone.md to replace its nodes or to remove it with `kv zone retire b`."
       - eval_time: 2h
         alertname: MeridianNodeDown
         exp_alerts:
@@ -315,7 +315,7 @@ tests:
           - exp_labels: { severity: page, cluster: shop, zone: b }
             exp_annotations:
               summary: "All nodes in zone b are down or unreachable from Prometheus"
-              todo: "Check the zone's network and machines. The other zones keep serving. If the zone is permanently lost, follow docs/operations/disaster-recovery.md to replace its nodes or to remove it with `kv zone retire b`."
+              todo: "Check the zone's network and machines. The other zones keep serving. If the zone is permanently lost, follow docs/operations/lost-zone.md to replace its nodes or to remove it with `kv zone retire b`."
       - eval_time: 10m
         alertname: MeridianNodeDown
         exp_alerts:

@@ -34,7 +34,7 @@ pub struct Finding {
     pub(crate) place: Option<String>,
 }
 
-/// A section of the disaster recovery page that must be read before an irreversible command.
+/// A section of `docs/operations/lost-zone.md` that must be read before an irreversible command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub struct Runbook {
     /// The advice to display instead of the finding's advice and command.

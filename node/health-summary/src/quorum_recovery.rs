@@ -3,8 +3,8 @@
 use crate::cluster_view::ClusterView;
 use crate::finding::Finding;
 
-const ADVICE: &str = "To list the remaining steps, repeat the `kv cluster recover` command. See \"Loss of the control quorum\" in \
-    docs/operations/disaster-recovery.md.";
+const ADVICE: &str = "To list the remaining steps, repeat the `kv cluster recover` command. See \
+    docs/operations/lost-quorum.md.";
 
 pub(crate) fn findings(view: &ClusterView<'_>) -> Vec<Finding> {
     let keyspaces = view

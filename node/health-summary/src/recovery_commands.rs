@@ -7,7 +7,7 @@ use meridian_proto::admin::v1 as pb;
 /// [`is_quorum_lost`] returns `true`.
 pub const RETIRE_NEEDS_QUORUM: &str = "No zone can be retired now, because the control group (the Raft group that stores the \
     cluster metadata) has no quorum. Restart the unreachable nodes with their existing data, or repair the network. If they are \
-    permanently lost, use `kv cluster recover`; see \"Loss of the control quorum\" in docs/operations/disaster-recovery.md";
+    permanently lost, use `kv cluster recover`; see docs/operations/lost-quorum.md";
 
 /// Returns whether the control group (the Raft group that stores the cluster metadata) has lost its
 /// quorum: at least one node has reported its state, and none of those nodes reaches a leader of

@@ -81,7 +81,7 @@ fn isolated_zone_finding(view: &ClusterView<'_>, zone: &str, ms: u64) -> Finding
         return Finding::bad(problem, &format!("{RETIRE_NEEDS_QUORUM}."));
     }
     let advice = "If the zone will come back, wait: its unreplicated writes are safe on its disks. If it is permanently lost, read \
-        docs/operations/disaster-recovery.md first. Then remove the zone from the cluster:";
+        docs/operations/lost-zone.md first. Then remove the zone from the cluster:";
     Finding::bad(problem, advice).with_command(format!("kv zone retire {zone}")).with_runbook(
         "If the zone will come back, wait: its unreplicated writes are safe on its disks. If it is permanently lost, follow the runbook.",
         "lost-zone")

@@ -1,10 +1,10 @@
-//! Serves sections of the disaster recovery page. They are part of the binary, so that they match its
-//! release and are available during an incident.
+//! Serves the runbook for a lost zone. It is part of the binary, so that it matches the node's
+//! release and is available during an incident.
 
 use axum::extract::Path;
 use axum::http::StatusCode;
 
-const PAGE: &str = include_str!("../../../docs/operations/disaster-recovery.md");
+const PAGE: &str = include_str!("../../../docs/operations/lost-zone.md");
 
 /// Responds with the section whose Markdown anchor is `anchor`, as plain text.
 pub(super) fn serve_section(
@@ -13,7 +13,7 @@ pub(super) fn serve_section(
     std::future::ready(match section(&anchor) {
         Some(text) => (
             StatusCode::OK,
-            format!("From docs/operations/disaster-recovery.md:\n\n## {text}"),
+            format!("From docs/operations/lost-zone.md:\n\n{text}"),
         ),
         None => (
             StatusCode::NOT_FOUND,
@@ -22,11 +22,22 @@ pub(super) fn serve_section(
     })
 }
 
-fn section(anchor: &str) -> Option<&'static str> {
-    PAGE.split("\n## ").skip(1).find(|section| {
-        let heading = section.lines().next().unwrap_or_default();
-        heading.to_lowercase().replace(' ', "-") == anchor
-    })
+/// Returns the section with the given anchor. The anchor of the title selects the whole page.
+fn section(anchor: &str) -> Option<String> {
+    if heading_anchor(PAGE) == anchor {
+        return Some(PAGE.to_owned());
+    }
+
+    PAGE.split("\n## ")
+        .find(|text| heading_anchor(text) == anchor)
+        .map(|text| format!("## {text}"))
+}
+
+/// Returns the Markdown anchor of the heading in the first line of `text`.
+fn heading_anchor(text: &str) -> String {
+    let line = text.lines().next().unwrap_or_default();
+    let heading = line.trim_start_matches("# ");
+    heading.to_lowercase().replace(' ', "-")
 }
 
 #[cfg(test)]
