@@ -96,7 +96,7 @@ struct Args {
     /// triggers the next request (closed loop).
     #[arg(long, value_parser = parse_rate)]
     rate: Option<f64>,
-    /// Number of core threads (the threads that run Raft groups) per started node.
+    /// Number of core threads per started node.
     #[arg(long, default_value_t = 1)]
     core_threads: u32,
     /// Directory for the temporary cluster's data. Use a real disk, not tmpfs. Default: the system's temporary directory.

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Follows docs/operations/disaster-recovery.md on three zones. One loses its disk and is restarted empty. Then it is partitioned while `kv` still reaches it
+# Follows docs/operations/lost-zone.md on three zones. One loses its disk and is restarted empty. Then it is partitioned while `kv` still reaches it
 # first, and is retired while clients write in the others. Its old disk serves nobody, and the zone is rebuilt with every keyspace.
 #
 #     chaos/e2e/retire-check.sh FOLDER_OF_THE_PROGRAMS

@@ -307,7 +307,7 @@ fn advice_for(error: &Error) -> &'static str {
     } else if error.reason() == reason::CORRUPTION {
         "\nto find the node with the damage, run: kv health\n\
          That node's log lists the affected keys. Overwrite or delete them, or replace the node's disk \
-         (see \"Damaged values\" in docs/operations/disaster-recovery.md)"
+         (see \"Damaged values\" in docs/operations/lost-node.md)"
     } else {
         ""
     }

@@ -118,7 +118,7 @@ impl CausalHistory {
                     "values",
                     at_ns,
                     format!(
-                        "write {dot} to key {name:?} has op id (idempotency key) {:?}, which no client sent",
+                        "write {dot} to key {name:?} has op id {:?}, which no client sent",
                         effect.op_id
                     ),
                 )

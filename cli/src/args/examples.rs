@@ -106,7 +106,7 @@ pub(super) const BACKUP: &str = "\
 Examples:
   kv backup create /var/backups/shop              # all keyspaces, each at a single point in time
   kv backup create s3://BUCKET/shop -k orders     # uses AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY
-  kv backup create s3://BUCKET/shop --every 5m --encryption-key backup.key
+  kv backup create s3://BUCKET/shop --every 5m --encryption-key encryption.key
 
 Exit code 0 means that the backup is complete. Exit code 5 means that a zone was unreachable, so its
 latest writes may be missing. Any other exit code means that the backup failed completely or in part.

@@ -33,9 +33,7 @@ pub enum OpIdError {
     #[error("op id is empty")]
     Empty,
     /// The string is longer than [`OP_ID_TEXT_BYTES_MAX`] bytes.
-    #[error(
-        "op id (idempotency key) is {bytes} bytes long, which exceeds the limit of {OP_ID_TEXT_BYTES_MAX} bytes"
-    )]
+    #[error("op id is {bytes} bytes long, which exceeds the limit of {OP_ID_TEXT_BYTES_MAX} bytes")]
     TooLong {
         /// The length of the string.
         bytes: usize,

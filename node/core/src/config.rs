@@ -15,7 +15,7 @@ pub struct ZoneSeed {
     pub id: ZoneId,
     /// The unique name of the zone.
     pub name: String,
-    /// Whether the zone is a witness, whose nodes vote but store no keys.
+    /// Whether the zone is a witness, whose nodes vote but serve no keys.
     pub is_witness: bool,
 }
 

@@ -90,9 +90,7 @@ pub enum Error {
         message: String,
     },
     /// The op id was already used for another key.
-    #[error(
-        "op id (idempotency key) {op_id} was already used for another key; use a new op id for each operation"
-    )]
+    #[error("op id {op_id} was already used for another key; use a new op id for each operation")]
     OpIdReused {
         /// The reused op id.
         op_id: OpId,

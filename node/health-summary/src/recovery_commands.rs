@@ -3,7 +3,7 @@
 
 use meridian_proto::admin::v1 as pb;
 
-/// The advice that is shown instead of the suggestion to retire (permanently remove) a zone, while
+/// The advice that is shown instead of the suggestion to retire a zone, while
 /// [`is_quorum_lost`] returns `true`.
 pub const RETIRE_NEEDS_QUORUM: &str = "No zone can be retired now, because the control group (the Raft group that stores the \
     cluster metadata) has no quorum. Restart the unreachable nodes with their existing data, or repair the network. If they are \

@@ -34,7 +34,7 @@ struct ZoneEntry {
     /// The zone's id, if it differs from the zone's position in the file because earlier zones were
     /// removed.
     id: Option<u16>,
-    /// Whether the zone is a witness, whose nodes vote but store no keys.
+    /// Whether the zone is a witness, whose nodes vote but serve no keys.
     #[serde(default)]
     witness: bool,
 }

@@ -130,7 +130,7 @@ const fn advice(error: &StorageError) -> &'static str {
         }
         StorageError::Corruption { .. } => {
             ". To recover, move the data directory aside, and follow \"Lost disk or machine\" in \
-             docs/operations/disaster-recovery.md"
+             docs/operations/lost-node.md"
         }
         StorageError::Io { .. }
         | StorageError::DiskFull { .. }

@@ -63,7 +63,7 @@ pub enum NodeRequest {
         /// The zone's name.
         name: String,
     },
-    /// Adds a witness zone, whose nodes vote in the control group but store no keys.
+    /// Adds a witness zone, whose nodes vote in the control group but serve no keys.
     WitnessAdd {
         /// The zone's name.
         name: String,

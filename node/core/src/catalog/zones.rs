@@ -22,7 +22,7 @@ pub struct ZoneStates {
     /// The high-water mark of zone ids. No zone has ever had an id above the maximum of this value
     /// and the ids of the current zones.
     pub last_id: ZoneId,
-    /// The witness zones, whose nodes vote in Raft groups but store no keys.
+    /// The witness zones, whose nodes vote in Raft groups but serve no keys.
     pub witnesses: BTreeSet<ZoneId>,
     /// The permanently lost zones that are being retired, each with the progress of its retirement.
     pub retiring: BTreeMap<ZoneId, RetirementProgress>,

@@ -274,7 +274,7 @@ pub(super) fn load_order_record(
     let missing = || {
         keys::corruption_error(
             &store_key,
-            "the record of a recent op id (idempotency key) is missing from the store",
+            "the record of a recent op id is missing from the store",
         )
     };
     let record = read.get(&store_key)?.ok_or_else(missing)?;

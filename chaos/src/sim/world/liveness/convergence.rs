@@ -249,7 +249,7 @@ impl World {
             }
             if self.liveness.phase == LivenessStage::ExpiringOpIds && status.op_ids > 0 {
                 return Some(format!(
-                    "n{} has not discarded its expired op ids (idempotency keys): {status:?}",
+                    "n{} has not discarded its expired op ids: {status:?}",
                     node + 1
                 ));
             }

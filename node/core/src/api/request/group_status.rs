@@ -101,7 +101,7 @@ pub struct GroupStatus {
     /// node.
     #[serde(skip)]
     pub lease_grace_until_ms: Option<u64>,
-    /// Whether this replica is a witness, which stores no keys. Never sent to another node.
+    /// Whether this replica is a witness, which serves no keys. Never sent to another node.
     #[serde(skip)]
     pub is_witness: bool,
     /// The witness's log, if this replica leads and commits with the witness because a data zone
