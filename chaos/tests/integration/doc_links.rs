@@ -166,7 +166,11 @@ fn assert_no_dead_references(
 
 #[test]
 fn markdown_links_point_to_existing_files_and_headings() {
-    assert_no_dead_references(&["README.md", "ARCHITECTURE.md", "docs/"], "md", dead_links);
+    assert_no_dead_references(
+        &["README.md", "ARCHITECTURE.md", "CONTRIBUTING.md", "docs/"],
+        "md",
+        dead_links,
+    );
 }
 
 #[test]
