@@ -41,7 +41,7 @@ pub(crate) enum CertsCommand {
         #[arg(long, conflicts_with = "admin")]
         monitor: bool,
         /// The user's current revocation number, as shown by `kv user list`. `kv user revoke` increments this number, and nodes
-        /// reject certificates that contain a lower one. Required if the user's certificates were revoked, or if the user was deleted
+        /// reject certificates that contain any other. Required if the user's certificates were revoked, or if the user was deleted
         /// and created again
         #[arg(long, value_name = "NUMBER")]
         life: Option<u32>,
