@@ -7,7 +7,7 @@ use meridian_causal::ZoneId;
 
 use crate::catalog::GroupReport;
 use crate::catalog::zone_copies::Fill;
-use crate::consensus::Proposer;
+use crate::consensus::{Group, Proposer};
 use crate::ids::KeyspaceId;
 use crate::log::command::Op;
 use crate::node_context::NodeContext;
@@ -59,6 +59,23 @@ impl CopyProgress {
         };
         let zones: BTreeSet<ZoneId> = incomplete.filter(is_complete).collect();
         (is_unreported || !zones.is_empty()).then_some(GroupReport::Copied { index, zones })
+    }
+
+    /// Returns whether the replica appears complete, but may lack data that its group received before
+    /// the keyspace opened. It must then serve no read without a quorum.
+    pub(crate) fn is_fill_unconfirmed(&self, group: &Group, node: &NodeContext) -> bool {
+        let is_confirmed = match group.fill {
+            // A node with a newer catalog may forward reads before this one knows of the switchover.
+            None => {
+                let keyspace = node.catalog.keyspaces.get(&group.id.keyspace);
+                keyspace.is_some_and(|keyspace| keyspace.is_open() || keyspace.moved)
+            }
+            Some(Fill::Unreported) => self.first_open_entry.is_some_and(|(term, index)| {
+                term == group.term() && group.machine.applied() >= index
+            }),
+            Some(Fill::Through(_) | Fill::AwaitingFallback) => return false,
+        };
+        !is_confirmed && group.is_complete() && !(group.is_leader() && group.is_only_voter())
     }
 
     /// Commits an entry now that the keyspace is open, and returns its index once it is applied.

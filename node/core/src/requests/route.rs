@@ -177,8 +177,10 @@ impl Core {
                 self.start_leveled_read(routed, read.clone());
                 return;
             }
-            let is_complete = local.is_some_and(Group::is_complete);
-            if read.level == ReadLevel::Eventual && is_complete {
+            if read.level == ReadLevel::Eventual
+                && local.is_some_and(Group::is_complete)
+                && !self.is_fill_unconfirmed(routed.group)
+            {
                 self.start_eventual_read(routed, read.clone());
                 return;
             }
@@ -207,6 +209,17 @@ impl Core {
         if let Some((routed, request)) = admitted {
             self.dispatch_at_leader(routed, request);
         }
+    }
+
+    /// Returns whether this core has a replica of group `id` that may lack data from before an alter
+    /// or a restore, although it appears complete.
+    pub(crate) fn is_fill_unconfirmed(&self, id: GroupId) -> bool {
+        let replica = self.groups.get(&id);
+        replica.is_some_and(|replica| {
+            replica
+                .copies
+                .is_fill_unconfirmed(&replica.group, &self.node)
+        })
     }
 
     /// Serves a read from the view `id`, of which this core holds a shard open. If disk space is

@@ -28,7 +28,7 @@ fn mirrored() -> Policy {
     }
 }
 
-fn with_policy_and_keys(policy: Policy, per_zone: usize, keys: usize) -> SimulatedZones {
+pub(crate) fn with_policy_and_keys(policy: Policy, per_zone: usize, keys: usize) -> SimulatedZones {
     let mut world = SimulatedZones::with_zone_size(per_zone, 1, policy);
     world.finish_upgrade();
     for key in 0..keys {

@@ -63,6 +63,12 @@ impl ReadLevel {
 impl Core {
     /// Starts a read at level `session`, `bounded` or `zones(n)`.
     pub(crate) fn start_leveled_read(&mut self, mut routed: RoutedRequest, read: Read) {
+        if self.is_fill_unconfirmed(routed.group) {
+            return self
+                .tracker
+                .respond(routed.origin, Err(Error::KeyspaceMoving));
+        }
+
         if matches!(read.level, ReadLevel::Bounded { .. }) {
             let latest_ns = self.node.now.after_ms(BOUNDED_WAIT_MS_MAX);
             routed.deadline_ns = routed.deadline_ns.min(latest_ns);
