@@ -44,7 +44,7 @@ BUILD_SHIPPED = $(CARGO_BUILD) $(if $(filter dev,$(PROFILE)),--workspace,-p meri
 .PHONY: test build-tests fmt fmt-check clippy lint audit
 .PHONY: swarm swarm-long experiments
 .PHONY: conformance incidents python-check analytics-check grpc-check examples-check redis-check console-check
-.PHONY: soak members-check repair-check sites-check space-check drills containers-check chart-check kubernetes-check
+.PHONY: soak members-check repair-check upgrade-check sites-check space-check drills containers-check chart-check kubernetes-check
 
 ##@ Try Meridian
 
@@ -195,6 +195,9 @@ members-check: binaries ## Grow a zone from one node to six, move the nodes and 
 repair-check: binaries ## Check that a zone replaces a dead node and rebuilds damaged ones by itself, under load
 	@$(BUILD) --bin kv-chaos
 	@chaos/e2e/repair-check.sh "$(BIN_DIR)"
+
+upgrade-check: all-binaries ## Upgrade three zones of three nodes under load (OLD=the directory of a release's kv and kv-node)
+	@chaos/e2e/upgrade-check.sh "$(BIN_DIR)" "$(OLD)"
 
 sites-check: binaries ## Destroy, retire and rebuild sites: one of three, and each of two that have a witness
 	@chaos/e2e/retire-check.sh "$(BIN_DIR)"
