@@ -26,7 +26,7 @@ pub(super) struct LeaseEvent {
     pub(super) kind: LeaseEventKind,
 }
 
-/// What a contender did, or what happened to it.
+/// An event in the history of a contender.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum LeaseEventKind {
     /// The contender is about to request the lease.

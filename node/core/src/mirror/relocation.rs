@@ -225,8 +225,8 @@ impl Mirrors {
         coordinator.finish_order();
     }
 
-    /// Records the response of the node that will coordinate the mirror after the move, which says
-    /// what generation that node serves.
+    /// Records the response of the node that will coordinate the mirror after the move, which names
+    /// the generation that it serves.
     pub(super) fn on_target_generation(
         &mut self,
         keyspace: KeyspaceId,
