@@ -19,6 +19,7 @@ mod cluster_choice;
 mod create;
 mod dest;
 mod encryption;
+mod failover;
 mod find_backups;
 mod known_destinations;
 mod prune;

@@ -1,11 +1,14 @@
 //! Sends admin requests to the nodes of one zone, failing over from one node to the next.
 
-use std::time::{Duration, Instant};
+use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::join_all;
 use meridian_client::proto::admin::v1 as wire;
 use meridian_client::proto::kv::v1 as kv;
-use meridian_client::{Admin, Effect, Error, NodeAdmin, reason};
+use meridian_client::{Admin, Error, NodeAdmin, reason};
+
+use super::failover::Failover;
 
 /// How long a request is retried. A failed leader is replaced in much less time.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
@@ -13,9 +16,6 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long to retry the request that checks whether a zone is reachable. This is shorter than
 /// `RETRY_TIMEOUT`, because the command can continue without that zone.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(8);
-
-/// Delay before a failed request is retried on the zone's next node.
-const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// The gRPC status code `UNAVAILABLE`, as defined by `google.rpc.Code`.
 const UNAVAILABLE: i32 = 14;
@@ -27,6 +27,7 @@ const RESOURCE_EXHAUSTED: i32 = 8;
 pub(super) struct ZoneNodes {
     admin: Admin,
     zone: String,
+    failover: Arc<Failover>,
 }
 
 impl ZoneNodes {
@@ -34,6 +35,7 @@ impl ZoneNodes {
         Self {
             admin: admin.clone(),
             zone: zone.to_owned(),
+            failover: Arc::default(),
         }
     }
 
@@ -52,7 +54,7 @@ impl ZoneNodes {
     /// Runs `call` on one node after another, until it succeeds, fails with a non-retryable error,
     /// or `RETRY_TIMEOUT` has passed.
     ///
-    /// The call must be idempotent. `node_index` selects the first node to try, so that callers can
+    /// The call must be idempotent. `node_index` selects the preferred node, so that callers can
     /// spread their requests over the nodes.
     pub(super) async fn call_any<T, F>(
         &self,
@@ -69,40 +71,24 @@ impl ZoneNodes {
     async fn call_with_timeout<T, F>(
         &self,
         timeout: Duration,
-        mut node_index: usize,
+        node_index: usize,
         call: impl Fn(NodeAdmin) -> F,
     ) -> Result<T, Error>
     where
         F: Future<Output = Result<T, Error>>,
     {
-        let deadline = Instant::now() + timeout;
-        let mut first_unknown = None;
-        loop {
-            let mut nodes = self.admin.nodes();
-            nodes.retain(|node| node.zone == self.zone);
-            let Some(index) = node_index.checked_rem(nodes.len()) else {
-                return Err(no_nodes_error(&self.zone));
-            };
-            let error = match call(nodes.swap_remove(index)).await {
-                Ok(response) => return Ok(response),
-                Err(error) => error,
-            };
-            // A restore creates its keyspace on all nodes. With --ack all, the replicas on a node that
-            // is restarting then have to move before the keyspace accepts writes.
-            let may_pass =
-                error.is_retryable() || error.reason() == meridian_client::reason::ZONES_SHORT;
-            if !may_pass || Instant::now() >= deadline {
-                return Err(match &first_unknown {
-                    Some(earlier) => error.after_unknown_attempt(earlier),
-                    None => error,
-                });
-            }
-            if error.effect() != Effect::None {
-                first_unknown.get_or_insert(error);
-            }
-            node_index += 1;
-            tokio::time::sleep(RETRY_DELAY).await;
-        }
+        let call_node = |index: usize| {
+            let response = self.nodes().nth(index).map(&call);
+            async move { response.ok_or_else(|| no_nodes_error(&self.zone))?.await }
+        };
+        self.failover
+            .run(timeout, node_index, || self.nodes().count(), call_node)
+            .await
+    }
+
+    fn nodes(&self) -> impl Iterator<Item = NodeAdmin> {
+        let nodes = self.admin.nodes().into_iter();
+        nodes.filter(|node| node.zone == self.zone)
     }
 }
 
