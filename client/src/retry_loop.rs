@@ -109,7 +109,8 @@ impl<'a> RetryLoop<'a> {
         };
         let node = self.choose_node(&routes, shard)?;
         self.attempts += 1;
-        let until = Instant::now() + attempt_timeout(self.time_left());
+        let started = Instant::now();
+        let until = started + attempt_timeout(self.time_left());
         let failover = SyncFailover::at(node, &routes, self.keyspace, &self.scope);
         let sync_only: Option<Arc<str>> = failover.map(|failover| failover.keyspace.into());
 
@@ -121,7 +122,10 @@ impl<'a> RetryLoop<'a> {
                 .await
         };
         let mut result = match send.await {
-            Ok(reply) => reply_to_result(reply),
+            Ok(reply) => {
+                node.link.record_latency(started.elapsed());
+                reply_to_result(reply)
+            }
             Err(error) => {
                 node.link.mark_suspect();
                 self.inner.refresh_soon();

@@ -167,7 +167,7 @@ impl RoutingTable {
     }
 
     /// Returns the node to try first, or `None` if no node is eligible. This is the presumed
-    /// leader, unless the leader failed recently.
+    /// leader, unless the leader failed recently or is unready.
     ///
     /// If the leader is unknown, `rotation` selects among the zone's nodes round-robin.
     pub(crate) fn first_candidate(
@@ -184,7 +184,9 @@ impl RoutingTable {
             RoutingScope::Zone(_) => None,
         };
         let leader = leader.and_then(|index| self.nodes.get(index));
-        if let Some(leader) = leader.filter(|node| !node.link.is_suspect()) {
+        if let Some(leader) =
+            leader.filter(|node| !node.link.is_suspect() && !node.link.is_unready())
+        {
             return Some(leader);
         }
         let candidates = self.candidates(keyspace, shard, scope, rotation);
@@ -195,9 +197,9 @@ impl RoutingTable {
     /// Returns all nodes in the zones that `scope` allows, in the order in which a request should
     /// try them.
     ///
-    /// The shard's presumed leader comes first, then the other nodes of the client's zone. With
-    /// [`RoutingScope::AnyZone`], the nodes of other zones follow, except those of witness zones,
-    /// which serve no keys.
+    /// The shard's presumed leader comes first, then the other nodes of the client's zone, with the
+    /// unready ones last. With [`RoutingScope::AnyZone`], the nodes of other zones follow, except those
+    /// of witness zones, which serve no keys.
     pub(crate) fn candidates(
         &self,
         keyspace: &str,
@@ -226,6 +228,8 @@ impl RoutingTable {
         if let Some(leader) = leader.and_then(|index| local.get(index)) {
             order.sort_by_key(|node| node.name != leader.name);
         }
+        // The keys are cached, because a health check may change them during the sort.
+        order.sort_by_cached_key(|node| node.link.is_unready());
         let is_sync_failover = *scope == RoutingScope::AnyZoneIfSync && self.spans_zones(keyspace);
         if *scope == RoutingScope::AnyZone || is_sync_failover {
             order.extend(remote.iter().filter(|node| !node.is_witness));

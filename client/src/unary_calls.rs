@@ -73,6 +73,7 @@ where
         channel: node.link.channel(),
         timeout,
     };
+    let started = Instant::now();
     // The transport's own timeout starts only once the node's name is resolved and it is connected.
     let response = tokio::time::timeout(timeout + HANDSHAKE_TIME_MAX, call(attempt)).await;
     let Ok(response) = response else {
@@ -82,6 +83,7 @@ where
             node.addr
         )));
     };
+    node.link.record_latency(started.elapsed());
 
     let response = response.map_err(|status| {
         let error = status_to_error(&node.addr, &status);

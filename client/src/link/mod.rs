@@ -11,6 +11,7 @@
 //!   to the stream.
 
 mod operate_stream;
+mod readiness;
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock, Weak};
@@ -30,6 +31,7 @@ use crate::password_auth::AuthenticatedChannel;
 use crate::proxy_endpoints::Route;
 use crate::verified_channel::{Dialer, VerifiedChannel};
 use operate_stream::OperateStream;
+use readiness::{Readiness, SLOW_RESPONSE, reports_unready};
 
 pub(crate) use operate_stream::payload_size;
 
@@ -90,6 +92,7 @@ pub(crate) struct Link {
     suspect_until_ms: AtomicU64,
     /// Whether the node has failed, and has neither answered nor refused a probe since.
     is_probing: AtomicBool,
+    readiness: Arc<Readiness>,
 }
 
 impl Link {
@@ -121,6 +124,7 @@ impl Link {
             created_at: Instant::now(),
             suspect_until_ms: AtomicU64::new(0),
             is_probing: AtomicBool::new(false),
+            readiness: Arc::default(),
         }
     }
 
@@ -145,6 +149,28 @@ impl Link {
     pub(crate) fn is_suspect(&self) -> bool {
         let until = self.suspect_until_ms.load(Ordering::Relaxed);
         until != 0 && self.elapsed_ms() < until || self.is_probing.load(Ordering::Relaxed)
+    }
+
+    /// Returns whether the other nodes of this node's zone should be tried first. Unlike a failure,
+    /// this never causes a failover to another zone.
+    pub(crate) fn is_unready(&self) -> bool {
+        self.readiness.is_unready()
+    }
+
+    /// Checks the node's health in the background if it has responded slowly.
+    pub(crate) fn record_latency(self: &Arc<Self>, latency: Duration) {
+        if latency < SLOW_RESPONSE {
+            return;
+        }
+
+        let link = Arc::downgrade(self);
+        self.readiness.check(move || {
+            let channel = link.upgrade().map(|link| link.channel());
+            async move {
+                let Some(channel) = channel else { return false };
+                reports_unready(channel).await
+            }
+        });
     }
 
     /// Records a failure. Other nodes are then preferred for a short time, and for as long as this

@@ -17,6 +17,8 @@ use tokio::net::{TcpListener, TcpSocket};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::{ReceiverStream, TcpListenerStream};
 use tonic::{Code, Request, Response, Status, Streaming};
+use tonic_health::pb::health_server::HealthServer;
+use tonic_health::server::{HealthReporter, HealthService};
 use tonic_types::{ErrorDetails, StatusExt as _};
 
 /// The scripted reaction of a mock node to one operation.
@@ -85,6 +87,8 @@ pub(crate) struct NodeScript {
     pub(crate) watches: BTreeMap<Bytes, Vec<Result<kv::WatchResponse, Status>>>,
     /// The delay before the node responds to a topology request.
     pub(crate) topology_delay: Duration,
+    /// The delay before the node responds to operations.
+    pub(crate) response_delay: Option<Duration>,
     /// If set, operations are served from this store instead of with canned responses.
     pub(crate) store: Option<Arc<Mutex<dyn StoreBackend>>>,
 }
@@ -114,6 +118,7 @@ pub(crate) struct MockNode {
     socket: Arc<Mutex<Option<TcpSocket>>>,
     pub(crate) script: Arc<Mutex<NodeScript>>,
     pub(crate) topology: Arc<Mutex<admin::TopologyResponse>>,
+    pub(crate) health: HealthReporter,
 }
 
 impl MockNode {
@@ -131,9 +136,11 @@ impl MockNode {
         socket.listen(128).unwrap()
     }
 
-    /// Starts serving the `Kv` and `Admin` gRPC services on `listener` in a background task.
+    /// Starts serving the `Kv`, `Admin` and health gRPC services on `listener` in a background task.
     pub(crate) fn serve(&self, listener: TcpListener) {
+        let health = HealthService::from_health_reporter(self.health.clone());
         let serving = tonic::transport::Server::builder()
+            .add_service(HealthServer::new(health))
             .add_service(KvServer::new(self.clone()))
             .add_service(AdminServer::new(self.clone()))
             .serve_with_incoming(TcpListenerStream::new(listener));
@@ -191,6 +198,10 @@ impl MockNode {
                     Ok(outcome) => outcomes.extend(outcome),
                     Err(StreamClosed) => return,
                 }
+            }
+            let delay = self.script.lock().unwrap().response_delay;
+            if let Some(delay) = delay {
+                tokio::time::sleep(delay).await;
             }
             let response = kv::OperateResponse {
                 outcomes,
@@ -421,6 +432,7 @@ pub(crate) async fn cluster(down: &[&str]) -> [MockNode; 3] {
             addr: socket.local_addr().unwrap(),
             socket: Arc::new(Mutex::new(Some(socket))),
             script: Arc::default(),
+            health: HealthReporter::new(),
             topology: Arc::clone(&topology),
         };
         topology.lock().unwrap().nodes.push(admin::Node {
