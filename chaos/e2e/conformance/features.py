@@ -207,16 +207,18 @@ def transaction_levels(cell):
 
 @feature(InMirror.FORWARDED)
 def hash_tags(cell):
-    def shards_with_keys() -> int:
+    # The next read of a mirror may use an older snapshot, so each read is checked by itself.
+    def has_keys() -> bool:
         with cell.client.parts(cell.prefix, per_shard=1) as parts:
             counts = [len(list(part.rows())) for part in parts]
-        return sum(map(bool, counts)) if sum(counts) == len(cell.keys) else 0
+        assert sum(counts) in (0, len(cell.keys)), counts
+        assert not cell.target.has_hash_tags or max(counts) == sum(counts), counts
+        return any(counts)
 
     cell.keys = [f"{key}/{{{cell.name}}}" for key in cell.keys]
     cell.client.transact(lambda txn: [txn.put(key, "1") for key in cell.keys])
     cell.expect_stored("1")
-    wait_until(shards_with_keys, "a parallel read")
-    assert not cell.target.has_hash_tags or shards_with_keys() == 1
+    wait_until(has_keys, "a parallel read")
 
 
 @feature(InMirror.FORWARDED)
