@@ -16,6 +16,9 @@ use crate::routes::RoutingScope;
 use crate::sync_failover::SyncFailover;
 use crate::verified_channel::HANDSHAKE_TIME_MAX;
 
+/// How long after an attempt's timeout the node's own, more specific error may still arrive.
+const RESPONSE_GRACE: Duration = Duration::from_millis(250);
+
 /// The node, channel and timeout for one attempt of a unary gRPC call, passed to the closure that
 /// makes the call.
 pub(crate) struct UnaryAttempt {
@@ -73,9 +76,19 @@ where
         channel: node.link.channel(),
         timeout,
     };
-    let started = Instant::now();
+
     // The transport's own timeout starts only once the node's name is resolved and it is connected.
-    let response = tokio::time::timeout(timeout + HANDSHAKE_TIME_MAX, call(attempt)).await;
+    // Extra time for connecting to a frozen node would leave none for the next one.
+    let has_alternative = candidates
+        .get(1)
+        .is_some_and(|next| !next.link.is_suspect());
+    let grace = if has_alternative {
+        RESPONSE_GRACE
+    } else {
+        HANDSHAKE_TIME_MAX
+    };
+    let started = Instant::now();
+    let response = tokio::time::timeout(timeout + grace, call(attempt)).await;
     let Ok(response) = response else {
         node.link.mark_suspect();
         return Err(Error::unreachable(format!(

@@ -546,6 +546,23 @@ async fn one_shot_transaction_without_otherwise_fails_when_a_comparison_is_false
 }
 
 #[tokio::test]
+async fn view_opens_although_one_node_never_completes_its_handshake() {
+    let [a1, a2, _b1] = cluster(&["a2"]).await;
+    let _frozen = a2.listen();
+    a1.script.lock().unwrap().store = Some(Arc::new(Mutex::new(MockStore::default())));
+    let client = Client::builder()
+        .endpoints([a1.addr.to_string()])
+        .timeout(Duration::from_secs(3))
+        .connect()
+        .await
+        .unwrap();
+
+    // One of two consecutive views starts at the frozen node.
+    let _first = client.view().await.unwrap();
+    let _second = client.view().await.unwrap();
+}
+
+#[tokio::test]
 async fn view_reads_at_one_point_in_time_and_can_be_closed() {
     let fixture = TransactionFixture::new().await;
     let view = fixture.client.view().await.unwrap();
