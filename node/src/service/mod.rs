@@ -9,6 +9,7 @@
 //! * `admin_api`: the `Admin`, `Nodes`, `Users`, `Usage` and `Backups` services.
 //! * `measurements`: the `Lag` and `Digest` RPCs of the `Admin` service.
 //! * `proxy`: passes a call to the node that it names, for clients behind a load balancer.
+//! * `keyspace_lookup`: finds the keyspace that a request names.
 //! * `deadline` and `size_limit`: the time and size limits that the services share.
 //! * `metered`, `request_body` and `response_body`: the accounting of each call's rate, client and memory.
 
@@ -16,6 +17,7 @@ pub(crate) mod admin_api;
 mod client_api;
 mod deadline;
 pub(crate) mod diagnostics;
+mod keyspace_lookup;
 mod measurements;
 mod metered;
 mod proxy;

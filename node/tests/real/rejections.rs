@@ -4,7 +4,7 @@
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 
-use crate::cluster::{Cluster, TIMEOUT, run_to_exit};
+use crate::cluster::{Cluster, TIMEOUT, eventually, run_to_exit};
 use meridian_proto::admin::v1 as admin;
 use meridian_proto::kv::v1 as kv;
 use meridian_proto::peer::v1 as peer;
@@ -95,6 +95,27 @@ async fn invalid_sizes_and_op_ids_are_rejected_without_effect() {
     let not_found = no_effect(Code::NotFound, "KEYSPACE_NOT_FOUND");
     assert_eq!(put_error(&cluster, "nowhere", plain_put()).await, not_found);
     assert_eq!(cluster.get(0, "k").await.unwrap(), Vec::<String>::new());
+}
+
+#[tokio::test]
+async fn node_reports_a_missing_keyspace_only_while_it_reaches_its_zone() {
+    async fn await_error(cluster: &Cluster, code: Code, reason: &str) {
+        let is_rejected = async || {
+            let error = put_error(cluster, "nowhere", plain_put()).await;
+            (error == no_effect(code, reason))
+                .then_some(())
+                .ok_or(error)
+        };
+        eventually(is_rejected).await.unwrap();
+    }
+
+    let mut cluster = Cluster::start(&[3], &[]);
+    cluster.kill(1);
+    cluster.kill(2);
+    await_error(&cluster, Code::Unavailable, "NO_QUORUM").await;
+
+    cluster.spawn(1);
+    await_error(&cluster, Code::NotFound, "KEYSPACE_NOT_FOUND").await;
 }
 
 #[tokio::test]

@@ -207,6 +207,17 @@ impl ApiError {
         .with("keyspace", name)
     }
 
+    /// Creates the error of a partitioned node that cannot tell whether a keyspace exists.
+    pub(crate) fn keyspace_unknown_in_partition(name: &str) -> Self {
+        let message = format!(
+            "this node does not know keyspace {name}, but reaches no other node of its zone and may be out of date; check the name, \
+             or retry on another node"
+        );
+        Self::new("NO_QUORUM", Code::Unavailable, message)
+            .with("keyspace", name)
+            .retryable()
+    }
+
     pub(crate) fn zone_not_found(name: &str) -> Self {
         Self::new(
             "ZONE_NOT_FOUND",

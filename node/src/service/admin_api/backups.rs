@@ -33,6 +33,7 @@ use crate::convert::view_tokens;
 use crate::core_client::CoreCall;
 use crate::cores::RequestKind;
 use crate::service::AdminService;
+use crate::service::keyspace_lookup::find_scope;
 use meridian_core::catalog::keyspace_settings::KeyspaceSettings;
 use meridian_core::error::EffectStatus;
 
@@ -153,12 +154,7 @@ impl AdminService {
         (authorized, timeout): AdminCtx,
     ) -> Result<pb::ChangedResponse, ApiError> {
         let (catalog, accepts_large_maps) = (self.calls.shared.catalog(), request.large_maps);
-        let scope = RequestScope::find(
-            &catalog,
-            &request.keyspace,
-            self.calls.shared.zone,
-            self.calls.shared.clock.times(),
-        )?;
+        let scope = find_scope(&self.calls.shared, &catalog, &request.keyspace)?;
         check_hash_tags_expected(&scope, expects_hash_tags)?;
         let shard = ShardId(request.shard.saturating_as::<u16>());
         let call = if request.stale {
@@ -211,12 +207,7 @@ impl AdminService {
 
     fn keyspace_shards(&self, name: &str) -> Result<(KeyspaceId, u16), ApiError> {
         let catalog = self.calls.shared.catalog();
-        let scope = RequestScope::find(
-            &catalog,
-            name,
-            self.calls.shared.zone,
-            self.calls.shared.clock.times(),
-        )?;
+        let scope = find_scope(&self.calls.shared, &catalog, name)?;
         Ok((scope.keyspace.id, scope.keyspace.shards))
     }
 

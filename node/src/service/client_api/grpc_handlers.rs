@@ -17,10 +17,10 @@ use super::scan::PageOptions;
 use super::write_order::split_into_rounds;
 use crate::access::Principal;
 use crate::convert::ApiError;
-use crate::convert::request_scope::RequestScope;
 use crate::cores::{CompletedRequest, ResponseQueue};
 use crate::limits::{BATCH_OPERATIONS_MAX, DEADLINE_DEFAULT};
 use crate::service::CallContext;
+use crate::service::keyspace_lookup::find_scope;
 use crate::service::request_body::RequestMessages;
 use crate::service::watch::WatchStream;
 use crate::service::{KvService, account_of, deadline, permissions_of, response_body, size_limit};
@@ -74,9 +74,8 @@ impl KvService {
             return Err(ApiError::invalid("BATCH_TOO_LARGE", message));
         }
         let catalog = self.calls.shared.catalog();
-        let (zone, times) = (self.calls.shared.zone, self.calls.shared.clock.times());
         let scope =
-            RequestScope::find(&catalog, keyspace, zone, times)?.with_permissions(permissions);
+            find_scope(&self.calls.shared, &catalog, keyspace)?.with_permissions(permissions);
         let replies = ResponseQueue::new();
         let mut batch = Vec::new();
         let mut pending = BTreeMap::new();

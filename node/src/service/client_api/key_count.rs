@@ -10,11 +10,11 @@ use meridian_core::ids::ShardId;
 
 use crate::access::ProtectedResource;
 use crate::convert::ApiError;
-use crate::convert::request_scope::RequestScope;
 use crate::core_client::CoreCall;
 use crate::cores::RequestKind;
 use crate::service::CallContext;
 use crate::service::KvService;
+use crate::service::keyspace_lookup::find_scope;
 
 impl KvService {
     /// Returns the number of keys that are visible to reads, or `None` if only a scan can determine
@@ -52,7 +52,7 @@ impl KvService {
     ) -> Result<Option<u64>, ApiError> {
         self.admit()?;
         let (shared, catalog) = (&self.calls.shared, self.calls.shared.catalog());
-        let scope = RequestScope::find(&catalog, name, shared.zone, shared.clock.times())?;
+        let scope = find_scope(shared, &catalog, name)?;
         let authorized = permissions.authorize(
             Permission::Read,
             ProtectedResource::Keyspace(scope.keyspace),

@@ -21,6 +21,7 @@ use crate::core_client::CoreCall;
 use crate::cores::RequestKind;
 use crate::service::CallContext;
 use crate::service::KvService;
+use crate::service::keyspace_lookup::find_scope;
 
 /// The keyspace and shard that store a lease, and the proof that the caller may access it.
 type LeaseLocation = (KeyspaceId, ShardId, Authorized);
@@ -191,13 +192,7 @@ impl KvService {
     ) -> Result<T, ApiError> {
         self.admit()?;
         let catalog = self.calls.shared.catalog();
-        act(&RequestScope::find(
-            &catalog,
-            keyspace,
-            self.calls.shared.zone,
-            self.calls.shared.clock.times(),
-        )?
-        .with_permissions(permissions))
+        act(&find_scope(&self.calls.shared, &catalog, keyspace)?.with_permissions(permissions))
     }
 
     /// Checks that the caller has `permission` on the lease called `name`, and returns the keyspace

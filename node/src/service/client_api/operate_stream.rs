@@ -32,6 +32,7 @@ use crate::core_client::CoreCall;
 use crate::cores::ResponseQueue;
 use crate::limits::{BATCH_OPERATIONS_MAX, STREAM_IN_FLIGHT_MAX};
 use crate::memory::{BufferAccount, BufferCharge};
+use crate::service::keyspace_lookup::find_scope;
 use crate::service::request_body::RequestMessages;
 use crate::service::size_limit::PageBudget;
 use crate::service::{KvService, deadline, size_limit};
@@ -192,14 +193,8 @@ impl KvService {
         let catalog = self.calls.shared.catalog();
         let permissions = state.permissions();
         let admitted = self.admit().and_then(|()| state.admit());
-        let scope = admitted.and_then(|()| {
-            RequestScope::find(
-                &catalog,
-                &message.keyspace,
-                self.calls.shared.zone,
-                self.calls.shared.clock.times(),
-            )
-        });
+        let scope =
+            admitted.and_then(|()| find_scope(&self.calls.shared, &catalog, &message.keyspace));
         let scope = scope.map(|scope| scope.with_permissions(&permissions));
         let scope = if count > BATCH_OPERATIONS_MAX {
             Err(batch_too_large(count))

@@ -17,11 +17,11 @@ use super::scan::PageOptions;
 use super::transact::validation_call;
 use crate::access::Authorized;
 use crate::convert::ApiError;
-use crate::convert::request_scope::RequestScope;
 use crate::core_client::CoreCall;
 use crate::cores::RequestKind;
 use crate::limits::RESPONSE_BYTES_DEFAULT;
 use crate::service::CallContext;
+use crate::service::keyspace_lookup::find_scope;
 use crate::service::{KvService, ShardOp};
 
 impl ShardOp {
@@ -246,13 +246,8 @@ impl KvService {
     ) -> Result<bool, ApiError> {
         self.admit()?;
         let catalog = self.calls.shared.catalog();
-        let scope = RequestScope::find(
-            &catalog,
-            keyspace,
-            self.calls.shared.zone,
-            self.calls.shared.clock.times(),
-        )?
-        .with_permissions(permissions);
+        let scope =
+            find_scope(&self.calls.shared, &catalog, keyspace)?.with_permissions(permissions);
         let parts = scope
             .split_validation(kv::Validate { compare })?
             .into_iter();

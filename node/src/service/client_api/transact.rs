@@ -19,6 +19,7 @@ use crate::core_client::CoreCall;
 use crate::cores::RequestKind;
 use crate::service::CallContext;
 use crate::service::KvService;
+use crate::service::keyspace_lookup::find_scope;
 
 /// The index of the core that receives all requests to close a view. It notifies the other cores.
 const CLOSING_CORE: usize = 0;
@@ -93,12 +94,7 @@ impl KvService {
     ) -> Result<kv::ViewOpenResponse, ApiError> {
         self.admit()?;
         let catalog = self.calls.shared.catalog();
-        let scope = RequestScope::find(
-            &catalog,
-            keyspace,
-            self.calls.shared.zone,
-            self.calls.shared.clock.times(),
-        )?;
+        let scope = find_scope(&self.calls.shared, &catalog, keyspace)?;
         let authorized =
             permissions.authorize(Permission::Read, ProtectedResource::AnyKey(scope.keyspace))?;
         let keyspace = scope.keyspace.id;

@@ -11,6 +11,7 @@ use crate::access::Permissions;
 use crate::convert::ApiError;
 use crate::convert::request_scope::RequestScope;
 use crate::limits::DEADLINE_DEFAULT;
+use crate::service::keyspace_lookup::find_scope;
 use crate::service::{KvService, deadline, permissions_of, size_limit};
 
 /// The caller's permissions, the call's timeout, and the largest response that the caller accepts.
@@ -38,9 +39,6 @@ impl ReadersCallContext {
         keyspace: &str,
     ) -> Result<RequestScope<'a>, ApiError> {
         let shared = &service.calls.shared;
-        Ok(
-            RequestScope::find(catalog, keyspace, shared.zone, shared.clock.times())?
-                .with_permissions(&self.permissions),
-        )
+        Ok(find_scope(shared, catalog, keyspace)?.with_permissions(&self.permissions))
     }
 }

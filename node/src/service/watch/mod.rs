@@ -52,6 +52,7 @@ use crate::limits::{
     WATCH_PROGRESS_INTERVAL, WATCH_SKIPPED_MAX, WATCH_TIMEOUT, WATCHERS_MAX,
 };
 use crate::memory::BufferCharge;
+use crate::service::keyspace_lookup::find_scope;
 use change_source::ChangeSource;
 pub(crate) use key_waiters::{ChangeSeen, KeyWaiters};
 use meridian_core::error::EffectStatus;
@@ -98,12 +99,7 @@ impl KvService {
         let principal = extensions.remove::<Principal>();
         let principal = principal.ok_or_else(ApiError::login_failed)?;
         let catalog = self.calls.shared.catalog();
-        let scope = RequestScope::find(
-            &catalog,
-            &request.keyspace,
-            self.calls.shared.zone,
-            self.calls.shared.clock.times(),
-        )?;
+        let scope = find_scope(&self.calls.shared, &catalog, &request.keyspace)?;
         let selection = selection_from_wire(request.keys)?;
         let check = permission_check(scope.keyspace, &selection);
         let authorized = check(&principal.permissions())?;

@@ -27,6 +27,7 @@ use crate::limits::SCAN_RESERVATION_BYTES;
 use crate::limits::SESSION_SIZE_BYTES_MAX;
 use crate::service::KvService;
 use crate::service::client_api::dispatch::ResponseMode;
+use crate::service::keyspace_lookup::find_scope;
 use crate::service::size_limit::{ENVELOPE_BYTES, PageBudget};
 
 /// The responses of the shards. A shard's second response replaces its first.
@@ -109,13 +110,8 @@ impl KvService {
     ) -> Result<kv::ScanResponse, ApiError> {
         let PageOptions { mode, forward, .. } = options;
         let catalog = self.calls.shared.catalog();
-        let scope = RequestScope::find(
-            &catalog,
-            keyspace,
-            self.calls.shared.zone,
-            self.calls.shared.clock.times(),
-        )?
-        .with_permissions(permissions);
+        let scope =
+            find_scope(&self.calls.shared, &catalog, keyspace)?.with_permissions(permissions);
         let mut plan = ScanPlan::new(&scope, &scan)?;
         if let Some(dir_len) = options.dir_len {
             plan.filter = ScanFilter::Directories {
