@@ -214,3 +214,23 @@ async fn prefix_watch_in_a_zone_of_five_nodes_continues_when_another_node_is_kil
     }
     cluster.expect_no_panic();
 }
+
+#[tokio::test]
+async fn watch_on_a_node_that_is_cut_off_ends_and_resumes_without_a_gap() {
+    let mut cluster = Cluster::start(&[3], &[]);
+    let mut watch = ResumableWatch::start(&cluster, 0, "k").await;
+    cluster.kill(1);
+    cluster.kill(2);
+
+    let ended = tokio::time::timeout(TIMEOUT, watch.next_events(1)).await;
+    let rejected = ResumableWatch::open(&cluster, 0, "k", Bytes::new()).await;
+    for status in [ended.unwrap().unwrap_err(), rejected.err().unwrap()] {
+        let details = status.get_error_details();
+        assert_eq!(details.error_info().unwrap().reason, "NO_QUORUM");
+    }
+
+    cluster.spawn(1);
+    put_once(&cluster, 0, "k", "v").await;
+    let mut watch = watch.resume(&cluster, 1).await;
+    assert_eq!(watch.next_events(1).await.unwrap()[0].key, "k");
+}

@@ -218,6 +218,12 @@ impl ApiError {
             .retryable()
     }
 
+    /// Creates the error for a watch on a partitioned node, which receives no changes.
+    pub(crate) fn watch_in_partition() -> Self {
+        let message = "this node reaches no other node of its zone, and receives no changes; resume the watch on another node";
+        Self::new("NO_QUORUM", Code::Unavailable, message).retryable()
+    }
+
     pub(crate) fn zone_not_found(name: &str) -> Self {
         Self::new(
             "ZONE_NOT_FOUND",

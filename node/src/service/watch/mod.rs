@@ -15,6 +15,7 @@ mod change_source;
 mod key_waiters;
 mod queue;
 mod remote_poller;
+mod stalled_node;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -58,6 +59,7 @@ pub(crate) use key_waiters::{ChangeSeen, KeyWaiters};
 use meridian_core::error::EffectStatus;
 use queue::EventSender;
 pub(crate) use remote_poller::RemoteShardPollers;
+use stalled_node::check_receives_changes;
 
 pub(super) type WatchStream = Pin<Box<dyn Stream<Item = Result<kv::WatchResponse, Status>> + Send>>;
 
@@ -105,6 +107,11 @@ impl KvService {
         let authorized = check(&principal.permissions())?;
         let shards = watched_shards(&scope, &selection);
         let keyspace = scope.keyspace.id;
+        // A resumed watch first gets the changes that this node has.
+        if request.from.is_empty() {
+            check_receives_changes(&self.calls.shared.health(), keyspace)?;
+        }
+
         let registration = self
             .calls
             .shared
@@ -207,7 +214,7 @@ impl WatchTask {
         let mut last_read = None;
         loop {
             let changed = if behind.is_empty() {
-                self.wait_for_changes(WATCH_PROGRESS_INTERVAL).await
+                self.wait_for_changes(WATCH_PROGRESS_INTERVAL).await?
             } else {
                 self.registration.take_changed()
             };
@@ -232,17 +239,21 @@ impl WatchTask {
     ///
     /// If nothing changes for `idle_timeout`, this sends the client its current revision, unless
     /// the queue to the client is full. It then returns all shards, so that a missed notification
-    /// cannot hide a change for long.
-    async fn wait_for_changes(&mut self, idle_timeout: Duration) -> BTreeSet<ShardId> {
+    /// cannot hide a change for long, or fails if this node receives no changes.
+    async fn wait_for_changes(
+        &mut self,
+        idle_timeout: Duration,
+    ) -> Result<BTreeSet<ShardId>, ApiError> {
         if let Ok(changed) =
             tokio::time::timeout(idle_timeout, self.registration.wait_for_change()).await
         {
-            return changed;
+            return Ok(changed);
         }
         if let Ok(revision) = self.revision() {
             self.sender.send_or_drop(self.message(Vec::new(), revision));
         }
-        self.groups.keys().copied().collect()
+        check_receives_changes(&self.service.calls.shared.health(), self.keyspace)?;
+        Ok(self.groups.keys().copied().collect())
     }
 
     /// Switches the watch to the latest cluster metadata, in which the keyspace may have been

@@ -1,0 +1,57 @@
+//! Detects that a fault of this node keeps changes from reaching its watchers, who could not tell
+//! that from an idle keyspace.
+
+use meridian_core::ids::KeyspaceId;
+
+use crate::convert::ApiError;
+use crate::health::{NodeFault, NodeHealth, Rejected};
+
+/// Fails with a retryable error if the watches of `keyspace` should move to another node.
+pub(super) fn check_receives_changes(
+    health: &NodeHealth,
+    keyspace: KeyspaceId,
+) -> Result<(), ApiError> {
+    if health.fault == Some(NodeFault::DiskStalled) {
+        return Err(ApiError::disk_stalled());
+    }
+
+    // A node that is cut off from its zone may still reach the leaders through other zones.
+    let mut rejections = health.rejections.iter();
+    let lacks_leader = rejections
+        .any(|shards| shards.keyspace == keyspace && shards.rejection.requests == Rejected::All);
+    if lacks_leader && health.fault == Some(NodeFault::CutOff) {
+        return Err(ApiError::watch_in_partition());
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::health::{RejectingShards, Rejection};
+
+    #[test]
+    fn watch_moves_only_if_a_fault_of_this_node_affects_its_keyspace() {
+        let (rejected, served) = (KeyspaceId(1), KeyspaceId(2));
+        let moves = |fault, keyspace| {
+            let health = NodeHealth {
+                fault,
+                is_disk_full: false,
+                rejections: vec![RejectingShards {
+                    keyspace: rejected,
+                    rejection: Rejection {
+                        requests: Rejected::All,
+                        reason: "NO_QUORUM",
+                    },
+                    shards: Vec::new(),
+                }],
+            };
+            check_receives_changes(&health, keyspace).is_err()
+        };
+
+        assert!(moves(Some(NodeFault::CutOff), rejected));
+        assert!(moves(Some(NodeFault::DiskStalled), served));
+        assert!(!moves(Some(NodeFault::CutOff), served));
+        assert!(!moves(None, rejected));
+    }
+}
