@@ -4,6 +4,7 @@ import argparse
 import itertools
 import logging
 import os
+import re
 import shutil
 import sys
 import tempfile
@@ -18,7 +19,7 @@ from features import FEATURES, Feature
 from load import Load
 from machine_faults import FOREVER_MS, MachineFaults
 from split_state import SplitState
-from targets import EXISTING_KEYS, Cell, Clients, Target, targets_by_cluster
+from targets import EXISTING_KEYS, Cell, Clients, Target, rejects_reads_and_writes, targets_by_cluster
 
 TOPOLOGIES = {
     "3x3": Topology("three zones of three nodes", ("us-east", "eu-west", "ap-south"), 3),
@@ -94,6 +95,9 @@ class Matrix:
         if "Redis command" in headline:
             # The cells send writes that a mirror must reject. That warning reports no outage.
             headline = headline.partition(". ")[2]
+        # Clients avoid the faulty node, so a statement about that node alone is checked with requests to it.
+        own_outage = report.faulty and re.search(rf"Keyspaces? [^.]* rejects? reads and writes in {report.faulty.name}\.", headline)
+        zone_headline = headline.replace(own_outage[0], "") if own_outage else headline
         misjudged = [node.name for node in cluster.nodes if cluster.is_ready(node) == (node is report.faulty)]
 
         reports = {}
@@ -108,7 +112,9 @@ class Matrix:
                 failure = f"kv health exited with {health.returncode}: {' '.join(problems)}"
             elif report.headline not in headline:
                 failure = f"kv status does not name {report.headline}: {headline}"
-            elif has_failed != (target.keyspace in headline):
+            elif own_outage and (target.keyspace in own_outage[0]) != rejects_reads_and_writes(cluster, report.faulty, target):
+                failure = f"requests to {report.faulty.name} contradict kv status: {headline}"
+            elif has_failed != (target.keyspace in zone_headline):
                 failure = f"{requests}, but kv status prints: {headline}"
             reports[HEALTH_ROW, target.name] = Outcome("FAIL" if failure else "ok", failure)
 

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 
 import meridian
 import redis
-from cluster import REDIS_PORT, Cluster, Topology, wait_until
+from cluster import REDIS_PORT, Cluster, Node, Topology, wait_until
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
@@ -68,6 +68,16 @@ def targets_by_cluster(topology: Topology) -> list[list[Target]]:
     return [[target for target in targets if target.has_hash_tags == tagged] for tagged in (False, True)]
 
 
+def redis_client(cluster: Cluster, node: Node, target: Target) -> redis.Redis:
+    database = cluster.redis_databases.index(target.keyspace)
+    return redis.Redis(node.host, REDIS_PORT, db=database, socket_timeout=10, retry=Retry(NoBackoff(), 0), decode_responses=True)
+
+
+def rejects_reads_and_writes(cluster: Cluster, node: Node, target: Target) -> bool:
+    requests = redis_client(cluster, node, target).pipeline(transaction=False).get(EXISTING_KEYS[0]).set(EXISTING_KEYS[1], "1")
+    return all(isinstance(reply, redis.ResponseError) for reply in requests.execute(raise_on_error=False))
+
+
 class Clients:
     """The long-lived clients of one target. They stay in their zone, so that a failover cannot hide a fault."""
 
@@ -118,6 +128,4 @@ class Cell:
 
     def redis_clients(self) -> list[redis.Redis]:
         """Returns a Redis client without retries for each live node of the zone."""
-        database = self.cluster.redis_databases.index(self.target.keyspace)
-        settings = {"db": database, "socket_timeout": 10, "retry": Retry(NoBackoff(), 0), "decode_responses": True}
-        return [redis.Redis(node.host, REDIS_PORT, **settings) for node in self.cluster.live_nodes(self.zone)]
+        return [redis_client(self.cluster, node, self.target) for node in self.cluster.live_nodes(self.zone)]
