@@ -53,11 +53,24 @@ impl NodeTransport {
         let response = sent
             .await
             .map_err(|error| Status::from_error(Box::new(error)))?;
+        check_gateway(&response)?;
         match self.target.and_then(|_| refusal(&response)) {
             Some(reason) => Err(not_sent_status(io::Error::other(reason))),
             None => Ok(response),
         }
     }
+}
+
+/// Fails if a load balancer has responded in place of a node. Its error page is no gRPC message. The
+/// request may have reached a node nevertheless.
+fn check_gateway(response: &Response<Body>) -> Result<(), Status> {
+    let status = response.status();
+    if matches!(status.as_u16(), 502..=504) {
+        return Err(Status::unavailable(format!(
+            "a load balancer responded with HTTP {status}; check that its nodes are ready"
+        )));
+    }
+    Ok(())
 }
 
 /// Returns the reason if a proxied call has certainly not reached its target.
@@ -90,5 +103,28 @@ impl Service<Request<Body>> for NodeTransport {
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
         Box::pin(self.clone().send(request))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn error_page_of_a_load_balancer_is_retryable_with_an_unknown_outcome() {
+        let check = |code| {
+            check_gateway(
+                &Response::builder()
+                    .status(code)
+                    .body(Body::empty())
+                    .unwrap(),
+            )
+        };
+        for code in [502, 503, 504] {
+            let error = crate::Error::from_status(&check(code).unwrap_err());
+            assert!(error.is_retryable(), "{error}");
+            assert_eq!(error.effect(), crate::Effect::Unknown);
+        }
+        assert!(check(200).is_ok() && check(404).is_ok());
     }
 }
