@@ -107,6 +107,8 @@ class Cluster:
             for node in self.nodes:
                 self.start(node)
             if mode := self.topology.balancer:
+                # HAProxy starts with every backend up, and would remove them all after its first checks.
+                wait_until(lambda: all(map(self.is_ready, self.nodes)), "the nodes to become ready", 90)
                 backends = [f"{node.host}:{BACKEND_PORT}" for node in self.nodes]
                 self.balancer = start_balancer(mode, self.endpoints("")[0], backends, METRICS_PORT, self.directory)
             self.wait_until_healthy()
