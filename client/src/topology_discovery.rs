@@ -228,7 +228,7 @@ impl StaggeredRequest<'_> {
             if should_retry && Instant::now() + wait < self.deadline {
                 in_flight.push(self.try_address(finished.address, finished.attempt + 1, wait));
             }
-            best_error = more_informative_error(best_error, error);
+            best_error = more_informative_error(best_error, error, finished.attempt);
         }
     }
 
@@ -290,8 +290,13 @@ async fn fetch_topology(node: &NodeAdmin) -> Result<wire::TopologyResponse, Erro
 }
 
 /// Returns the more informative of two errors. A permanent error ranks highest, then any other
-/// response from a node, then a connection failure.
-fn more_informative_error(best_error: Error, error: Error) -> Error {
+/// response from a node, then a connection failure. `attempt` counts from 1 at `error`'s address.
+fn more_informative_error(best_error: Error, error: Error, attempt: u32) -> Error {
+    // A retry may start just before the deadline, so its timeout says nothing about the node.
+    if attempt > 1 && error.reason() == reason::DEADLINE_EXCEEDED {
+        return best_error;
+    }
+
     let rank = |error: &Error| match error.reason() {
         reason::INVALID_ARGUMENT => 0,
         _ if !error.is_transient() => 3,
@@ -302,5 +307,33 @@ fn more_informative_error(best_error: Error, error: Error) -> Error {
         error
     } else {
         best_error
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn timed_out() -> Error {
+        Error::outcome_unknown("timed out").without_effect()
+    }
+
+    #[test]
+    fn timeout_of_a_retry_does_not_hide_a_refused_connection() {
+        let error = more_informative_error(Error::unreachable("refused"), timed_out(), 2);
+        assert_eq!(error.reason(), reason::UNREACHABLE);
+    }
+
+    #[test]
+    fn timeout_of_a_first_attempt_is_reported() {
+        let error = more_informative_error(Error::invalid("no endpoint"), timed_out(), 1);
+        assert_eq!(error.reason(), reason::DEADLINE_EXCEEDED);
+    }
+
+    #[test]
+    fn response_to_a_retry_replaces_a_refused_connection() {
+        let response = Error::not_admitted("joining".to_owned());
+        let error = more_informative_error(Error::unreachable("refused"), response, 2);
+        assert_eq!(error.reason(), reason::NOT_ADMITTED);
     }
 }
