@@ -73,6 +73,8 @@ pub(super) fn scan_source(
             continue;
         };
         let mut options = ReadOptions::default();
+        // Otherwise this thread deletes the tables that a compaction has replaced during the scan.
+        options.set_background_purge_on_iterator_cleanup(true);
         options.set_verify_checksums(true);
         options.fill_cache(fill_cache);
         options.set_iterate_lower_bound(from);

@@ -7,7 +7,7 @@
 //!      read those that still point to it -> append their values to the active file -> fsync
 //!      -> rewrite each record, unless it has changed in the meantime
 //! 3. fsync, so that no record that points to the file can reappear after a crash
-//! 4. delete the file once its last reader has released it
+//! 4. delete the file, in a later call if a reader still has it pinned
 //! ```
 //!
 //! After a crash, the file is simply collected again. The live data of a file is estimated from a
@@ -60,6 +60,10 @@ const OUTDATED_GROWTH_DIVISOR: usize = 8;
 /// files.
 const ESTIMATES_PER_STEP_MAX: usize = 16;
 
+/// The maximum number of released files that one GC call deletes, so that fsyncs get the disk between
+/// calls. A call makes only one file obsolete, so deletion always catches up.
+const DELETIONS_PER_STEP_MAX: usize = 4;
+
 /// An estimate of the live data in one value file.
 #[derive(Clone, Copy, Debug, Default)]
 struct LiveDataEstimate {
@@ -92,6 +96,9 @@ impl ValueLogEngine {
         pause: &mut dyn FnMut(),
     ) -> Result<bool, StorageError> {
         self.check_failed()?;
+        // This comes first, because the other steps can fail for lack of space.
+        let has_deleted = self.files.delete_unpinned(DELETIONS_PER_STEP_MAX) > 0;
+
         self.recheck_damage()?;
         let mut sealed = self.files.list_sealed()?;
         sealed.retain(|(file, _)| !self.damage.has_file(*file));
@@ -114,7 +121,7 @@ impl ValueLogEngine {
             self.collect_file(number, pause)?;
         }
         let needs_estimates = is_low_on_space || self.has_outdated_estimate(&numbers);
-        Ok(victim.is_some() || (needs_estimates && has_estimated))
+        Ok(has_deleted || victim.is_some() || (needs_estimates && has_estimated))
     }
 
     /// Returns whether one of the `sealed` files has no estimate, or an outdated one.
@@ -245,7 +252,8 @@ impl ValueLogEngine {
         }
         self.records.write(&Batch::new(), Durability::Synced)?;
         self.delete_back_refs(file)?;
-        self.files.remove(file);
+        self.files.mark_obsolete(file);
+        self.files.delete_unpinned(1);
         self.lock_estimates().remove(&file);
         Ok(())
     }

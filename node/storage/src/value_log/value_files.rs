@@ -7,6 +7,8 @@
 //! * After a failed fsync, no later fsync succeeds.
 //! * A file is deleted only when no record points to it and no reader has it pinned (holds a handle
 //!   to it).
+//! * While the engine is open, readers and writers neither delete a file nor wait for a deletion.
+//!   Each takes tens of milliseconds on some disks, and one view can pin thousands of files.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -144,6 +146,8 @@ pub(super) struct ValueFiles {
     dir: Arc<dyn ValueFileBackend>,
     file_bytes: u64,
     files: RwLock<PinnedFiles>,
+    /// A reference to each obsolete file, so that a reader never drops the last one.
+    obsolete: Mutex<Vec<Arc<ValueFile>>>,
     active: Mutex<ActiveFile>,
     /// Held during each fsync. Linux reports a writeback error to only one caller, so a concurrent
     /// or later fsync of the same file would succeed although its data is lost.
@@ -170,6 +174,7 @@ impl ValueFiles {
         };
         Ok(Self {
             files: RwLock::new(Arc::new(files)),
+            obsolete: Mutex::default(),
             dir,
             file_bytes,
             active: Mutex::new(active),
@@ -318,12 +323,23 @@ impl ValueFiles {
         lock(&self.dedup).evict_file(number);
     }
 
-    /// Marks a file as obsolete. No record may point to it any more. The file is deleted when its
-    /// last reader releases it.
-    pub(super) fn remove(&self, number: u32) {
+    /// Marks a file as obsolete. No record may point to it any more.
+    pub(super) fn mark_obsolete(&self, number: u32) {
         let mut files = self.files.write().unwrap_or_else(PoisonError::into_inner);
         if let Some(file) = Arc::make_mut(&mut files).remove(&number) {
             file.is_obsolete.store(true, Ordering::Release);
+            lock(&self.obsolete).push(file);
         }
+    }
+
+    /// Deletes up to `files_max` obsolete files that no reader has pinned, and returns their number.
+    pub(super) fn delete_unpinned(&self, files_max: usize) -> usize {
+        let unpinned: Vec<Arc<ValueFile>> = lock(&self.obsolete)
+            .extract_if(.., |file| Arc::strong_count(file) == 1)
+            .take(files_max)
+            .collect();
+
+        // Dropping the handles deletes the files, while no lock is held.
+        unpinned.len()
     }
 }

@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 
 use meridian_storage::{
     Batch, BugSwitch, Durability, Engine, InjectedValueBugs, Read, StorageError, ValueFileBackend,
-    ValueLogEngine, ValueLogOptions, prefix_end,
+    ValueLogEngine, ValueLogOptions, View, prefix_end,
 };
 use proptest::prelude::*;
 use proptest::test_runner::{Config, TestCaseError, TestRunner};
@@ -261,7 +261,49 @@ fn view_keeps_collected_files_readable_until_it_is_dropped() {
     assert_eq!(view.get(&[1]).unwrap().unwrap(), "what is said");
     assert_eq!(oldest_file().0, 0);
     drop(view);
+    engine.collect_garbage(false, &mut || {}).unwrap();
     assert_ne!(oldest_file().0, 0);
+}
+
+/// Returns a view that alone keeps the files of 100 deleted records.
+fn pin_collected_files(engine: &ValueLogEngine) -> Box<dyn View> {
+    let mut deletions = Batch::new();
+    for key in 0..100 {
+        put(engine, &[key], format!("a{key:05}b{key:05}").as_bytes());
+        deletions.delete(vec![key]);
+    }
+
+    let view = engine.view().unwrap();
+    engine.write(&deletions, Durability::Synced).unwrap();
+    while engine.collect_garbage(true, &mut || {}).unwrap() {}
+    view
+}
+
+#[test]
+fn files_of_a_dropped_view_are_deleted_by_the_collector_in_steps() {
+    let disk = ValueLogDisk::default();
+    let engine = disk.open(InjectedValueBugs::default());
+    let view = pin_collected_files(&engine);
+    let files = || disk.files.list().unwrap().len();
+    let pinned = files();
+
+    drop(view);
+    assert_eq!(files(), pinned, "the reader has deleted files");
+
+    assert!(engine.collect_garbage(false, &mut || {}).unwrap());
+    assert!((pinned / 2..pinned).contains(&files()));
+    while engine.collect_garbage(false, &mut || {}).unwrap() {}
+    assert_eq!(files(), 1);
+}
+
+#[test]
+fn view_that_outlives_the_engine_keeps_its_files_and_leaves_none_behind() {
+    let disk = ValueLogDisk::default();
+    let view = pin_collected_files(&disk.open(InjectedValueBugs::default()));
+    assert_eq!(view.get(&[0]).unwrap().unwrap(), "a00000b00000");
+
+    drop(view);
+    assert_eq!(disk.files.list().unwrap().len(), 1);
 }
 
 /// A record points into two value files, which hold two values each. After a restart, garbage
