@@ -8,7 +8,7 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
-use crate::{Batch, DamagedRecord, PartialRecord, StorageError};
+use crate::{Batch, DamagedRecord, PartialRecord, ReadJob, StorageError};
 
 /// The callback that a scan invokes with each key and value. Returning `Break` ends the scan.
 pub type ScanCallback<'a> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'a;
@@ -103,6 +103,11 @@ pub trait Engine: Read + Send + Sync + 'static {
     /// of the whole store does not evict the data that clients read.
     fn uncached_view(&self) -> Result<Box<dyn View>, StorageError> {
         self.view()
+    }
+
+    /// Runs the job of a [`crate::BackgroundRead`], now or later.
+    fn schedule_read(&self, job: ReadJob) {
+        job.run();
     }
 
     /// Empties the engine's cache, so that later reads verify the checksums of the files again.

@@ -25,6 +25,7 @@
 //! restarts, and `memory/` injects faults. Every engine must pass
 //! `tests/integration/conformance.rs`.
 
+mod background_read;
 mod batch;
 mod bug_switch;
 mod damage_tolerant_read;
@@ -37,6 +38,7 @@ mod memory;
 mod rocks;
 mod value_log;
 
+pub use background_read::{BackgroundRead, ReadJob};
 pub use batch::{Batch, Op};
 pub use bug_switch::BugSwitch;
 pub use damage_tolerant_read::TolerantRead;

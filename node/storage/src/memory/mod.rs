@@ -16,17 +16,22 @@
 
 mod simulated_disk;
 
-use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::{Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use bytes::Bytes;
 
-use crate::{Batch, Durability, Engine, EngineStats, Read, ScanCallback, StorageError, View};
+use crate::background_read::lock;
+use crate::{
+    Batch, Durability, Engine, EngineStats, Read, ReadJob, ScanCallback, StorageError, View,
+};
 use simulated_disk::{DiskSnapshot, SimulatedDisk};
 
 /// An in-memory [`Engine`] that can inject crashes, torn writes, corruption and a full disk.
 #[derive(Debug, Default)]
 pub struct MemoryEngine {
     disk: RwLock<SimulatedDisk>,
+    /// The background reads that wait to be run. `None` while they run at once.
+    held_reads: Mutex<Option<Vec<ReadJob>>>,
 }
 
 impl MemoryEngine {
@@ -89,12 +94,19 @@ impl MemoryEngine {
         self.write_disk().is_compaction_behind = is_behind;
     }
 
+    /// Runs the background reads that were held so far, and sets whether later ones are held.
+    pub fn hold_background_reads(&self, is_held: bool) {
+        let held = std::mem::replace(&mut *lock(&self.held_reads), is_held.then(Vec::new));
+        held.into_iter().flatten().for_each(ReadJob::run);
+    }
+
     /// Returns an independent copy of the engine, with the same synced and unsynced data and the
     /// same injected faults.
     #[must_use]
     pub fn fork(&self) -> Self {
         Self {
             disk: RwLock::new(self.read_disk().clone()),
+            held_reads: Mutex::default(),
         }
     }
 
@@ -164,6 +176,14 @@ impl Engine for MemoryEngine {
 
     fn view(&self) -> Result<Box<dyn View>, StorageError> {
         Ok(Box::new(self.snapshot()?))
+    }
+
+    fn schedule_read(&self, job: ReadJob) {
+        if let Some(held) = &mut *lock(&self.held_reads) {
+            held.push(job);
+        } else {
+            job.run();
+        }
     }
 
     fn synced_to(&self) -> u64 {

@@ -1,5 +1,5 @@
-//! The engine that a node uses: RocksDB for records, a value log for large values, and a thread
-//! that garbage-collects the value log.
+//! The engine that a node uses: RocksDB for records, a value log for large values, and threads
+//! for garbage collection and background reads.
 
 use std::path::Path;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
@@ -11,12 +11,13 @@ use bytes::Bytes;
 
 use super::background_threads::{self, FailureLog};
 use super::free_space::FreeSpace;
+use super::read_threads::ReadThreads;
 use super::value_files::DiskValueFiles;
 use super::{RocksEngine, RocksOptions};
 use crate::value_log::{InjectedValueBugs, ValueLocator, ValueLogEngine, ValueLogOptions};
 use crate::{
     Batch, DamagedRecord, Durability, Engine, EngineStats, PartialRecord, PartialScanCallback,
-    Read, ScanCallback, StorageError, View,
+    Read, ReadJob, ScanCallback, StorageError, View,
 };
 
 /// The minimum size of a value that is stored in the value log (separate files for large values). A
@@ -48,6 +49,7 @@ const PAUSE_FACTOR: u32 = 3;
 /// each large value only once.
 pub struct DiskEngine {
     _gc_thread: GcThread,
+    read_threads: ReadThreads,
     engine: Arc<ValueLogEngine>,
     files: Arc<DiskValueFiles>,
 }
@@ -88,6 +90,7 @@ impl DiskEngine {
         };
         Ok(Self {
             _gc_thread: GcThread::start(&engine, is_low_on_space)?,
+            read_threads: ReadThreads::start()?,
             engine,
             files,
         })
@@ -146,6 +149,10 @@ impl Engine for DiskEngine {
 
     fn uncached_view(&self) -> Result<Box<dyn View>, StorageError> {
         self.engine.uncached_view()
+    }
+
+    fn schedule_read(&self, job: ReadJob) {
+        self.read_threads.schedule(job);
     }
 
     fn clear_cache(&self) {

@@ -21,6 +21,7 @@ mod disk_engine;
 mod errors;
 mod free_space;
 mod options;
+mod read_threads;
 mod reclaim_space;
 mod recovery;
 mod scan;

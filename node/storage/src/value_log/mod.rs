@@ -47,8 +47,8 @@ use bytes::Bytes;
 
 use crate::BugSwitch;
 use crate::{
-    Batch, Durability, Engine, EngineStats, PartialScanCallback, Read, ScanCallback, StorageError,
-    View,
+    Batch, Durability, Engine, EngineStats, PartialScanCallback, Read, ReadJob, ScanCallback,
+    StorageError, View,
 };
 use back_references::BackReferenceWriter;
 use damage_list::DamageList;
@@ -393,6 +393,10 @@ impl Engine for ValueLogEngine {
 
     fn uncached_view(&self) -> Result<Box<dyn View>, StorageError> {
         Ok(Box::new(self.wrap_view(|| self.records.uncached_view())?))
+    }
+
+    fn schedule_read(&self, job: ReadJob) {
+        self.records.schedule_read(job);
     }
 
     fn clear_cache(&self) {

@@ -8,6 +8,7 @@
     reason = "a test may panic"
 )]
 
+mod background_reads;
 mod conformance;
 mod memory_faults;
 mod rocks_crashes;

@@ -1,0 +1,49 @@
+//! The threads that run background reads. Callers bound the queue, because they hold the results.
+
+use std::sync::mpsc::{SendError, Sender, channel};
+use std::sync::{Arc, Mutex};
+use std::thread::JoinHandle;
+
+use super::background_threads;
+use crate::background_read::lock;
+use crate::{ReadJob, StorageError};
+
+/// The number of concurrent reads. It hides a disk's latency, and leaves most of its queue to clients.
+const THREADS: usize = 4;
+
+/// A handle to the threads. Dropping it waits for the queued reads, whose views keep the store open.
+pub(super) struct ReadThreads {
+    queue: Sender<ReadJob>,
+    threads: Vec<JoinHandle<()>>,
+}
+
+impl ReadThreads {
+    pub(super) fn start() -> Result<Self, StorageError> {
+        let (queue, jobs) = channel::<ReadJob>();
+        let jobs = Arc::new(Mutex::new(jobs));
+
+        let spawn = |_| {
+            let jobs = Arc::clone(&jobs);
+            let next_job = move || lock(&jobs).recv().ok();
+            background_threads::spawn("store-read", move || {
+                std::iter::from_fn(next_job).for_each(ReadJob::run);
+            })
+        };
+        let threads = (0..THREADS).map(spawn).collect::<Result<_, _>>()?;
+        Ok(Self { queue, threads })
+    }
+
+    pub(super) fn schedule(&self, job: ReadJob) {
+        if let Err(SendError(job)) = self.queue.send(job) {
+            job.run();
+        }
+    }
+}
+
+impl Drop for ReadThreads {
+    fn drop(&mut self) {
+        // The threads end when their queue has no sender.
+        self.queue = channel().0;
+        self.threads.drain(..).for_each(background_threads::join);
+    }
+}
