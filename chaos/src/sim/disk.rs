@@ -95,6 +95,11 @@ impl SimDisk {
         self.records.unsynced()
     }
 
+    /// Finishes the background reads in progress, and sets whether later ones last until the next call.
+    pub fn hold_background_reads(&self, is_held: bool) {
+        self.records.hold_background_reads(is_held);
+    }
+
     /// Makes the next write fail with `error`. See [`MemoryEngine::fail_next_write`].
     pub fn fail_next_write(&self, error: StorageError) {
         self.records.fail_next_write(error);

@@ -254,6 +254,7 @@ impl Machines {
                         event: ProcessEvent::Tick,
                     },
                 );
+                machine.disk.hold_background_reads(true);
                 (0..machine.core_count()).try_for_each(|core| self.push(node, core, Input::Tick))
             }
             ProcessEvent::SendClocks => {

@@ -5,7 +5,7 @@
 //! each iteration of the event loop is built in `turn`.
 
 use std::cell::Cell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use meridian_storage::{Engine, Read};
@@ -65,6 +65,8 @@ pub struct Core {
     pub(crate) zone_reads: MultiZoneReads,
     /// The Raft snapshots that followers are fetching from this core.
     pub(crate) snapshots: SnapshotSenders,
+    /// The groups with an append that waits for a background read.
+    pub(crate) awaiting_entries: BTreeSet<GroupId>,
     /// Schedules when Raft groups send their committed writes to other zones.
     pub(crate) send_batcher: SendBatcher,
     pub(crate) commit_notices: PendingCommitNotices,
@@ -140,6 +142,7 @@ impl Core {
             anti_entropy_share: WorkShare::default(),
             catch_up_bytes: 0,
             snapshots: SnapshotSenders::default(),
+            awaiting_entries: BTreeSet::new(),
             ranges_to_delete: Vec::new(),
             poisoned: false,
             mirrors: Mirrors::default(),
@@ -415,6 +418,9 @@ impl Core {
             self.groups.active.insert(id);
         }
         self.snapshots.record_request(group);
+        if group.awaits_spilled_entries() {
+            self.awaiting_entries.insert(id);
+        }
         let change = group.detect_role_change(self.node.config.observe, &mut self.tracker);
         replica.respond_to_zone_waiters(&self.node, &mut self.tracker);
         if let Some(change) = change {

@@ -212,6 +212,14 @@ pub const APPENDS_IN_FLIGHT_MAX: usize = 64;
 /// number, it keeps a core's catch-up at 16 MiB in flight, which a link's queue can hold.
 pub const CATCH_UP_APPEND_BYTES: u64 = 256 << 10;
 
+/// Ticks for which log entries that were read ahead wait to be sent. They amount to one window of appends,
+/// which a link of 10 Mbit/s carries in this time.
+pub const READ_AHEAD_TICKS_MAX: usize = 200;
+
+/// Interval at which an idle core checks whether a background read has finished. A warm read of one page
+/// of a Raft snapshot takes about as long.
+pub const BACKGROUND_READ_POLL_MS: u64 = 2;
+
 /// Size of a log below which its appends need no such limit.
 pub const CATCH_UP_LOG_BYTES_MIN: u64 = 4 << 20;
 

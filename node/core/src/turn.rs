@@ -16,6 +16,7 @@ use crate::core::Core;
 use crate::error::Error;
 use crate::ids::GroupId;
 use crate::leader::read_view_barrier::ReadyResponses;
+use crate::limits::BACKGROUND_READ_POLL_MS;
 use crate::replication::Replicator;
 use crate::store::record_cache::CachedReader;
 use crate::store::write_workspace::WriteWorkspace;
@@ -35,6 +36,7 @@ impl Core {
         self.serve_recovery_requests();
         self.flush_due_replication();
         self.send_commit_notices();
+        self.send_finished_reads();
         let result = self.build_turn();
         self.drain_internal_responses();
         self.members.relay_outgoing(&self.node, &mut self.tracker);
@@ -242,6 +244,26 @@ impl Core {
         }
     }
 
+    /// Sends the log entries and snapshot pages that have been read in the background.
+    fn send_finished_reads(&mut self) {
+        for id in std::mem::take(&mut self.awaiting_entries) {
+            if let Some(group) = self.groups.group_mut(id) {
+                group.send_spilled_entries();
+                self.after_raft(id);
+            }
+        }
+
+        for transfer in self.snapshots.reading().collect::<Vec<_>>() {
+            let group = self.groups.group_mut(transfer.group);
+            if self
+                .snapshots
+                .send_pages(&self.node, &mut self.tracker, group, transfer)
+            {
+                self.groups.active.insert(transfer.group);
+            }
+        }
+    }
+
     /// Opens a storage snapshot for each group that must send a Raft snapshot to a follower.
     fn open_snapshot_views(&mut self) {
         let needs_snapshot = |id| self.groups.group(id).is_some_and(Group::wants_snapshot);
@@ -286,11 +308,14 @@ impl Core {
     /// Returns the time at which the server or simulator must call `turn` even if no input arrives,
     /// in monotonic nanoseconds.
     pub fn next_wakeup_ns(&self) -> Option<u64> {
+        let is_reading =
+            !self.awaiting_entries.is_empty() || self.snapshots.reading().next().is_some();
         let due = self
             .send_batcher
             .due_ns()
             .into_iter()
-            .chain(self.commit_notices.due_ns());
+            .chain(self.commit_notices.due_ns())
+            .chain(is_reading.then(|| self.node.now.after_ms(BACKGROUND_READ_POLL_MS)));
         due.min().filter(|_| !self.poisoned)
     }
 

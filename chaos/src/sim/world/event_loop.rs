@@ -213,6 +213,9 @@ impl World {
                 delays.set_round_trip(crate::sim::node::zone_id(zone), ms);
             }
             machine.set_link_delays(&delays);
+            machine
+                .disk
+                .hold_background_reads(machine.disk_slowdown > 1);
         }
         for core in 0..cores {
             self.push_input(node, core, Input::Tick)?;

@@ -40,6 +40,49 @@ fn absent_replica_catches_up_from_the_log_unless_the_disk_budget_is_exceeded() {
 }
 
 #[test]
+fn stalled_reads_of_the_leader_delay_a_catch_up_but_no_write() {
+    for (catch_up_bytes, needs_snapshot) in [(8 << 20, false), (2 << 20, true)] {
+        let mut fixture = fixture(catch_up_bytes);
+        fixture.cluster.stop(LAST);
+        fixture.run(LOAD, 15);
+
+        fixture.cluster.nodes[0].engine.hold_background_reads(true);
+        fixture.cluster.start(LAST);
+        let start = fixture.bytes_sent_to(LAST);
+        fixture.run(LOAD, 4);
+        assert!(fixture.catches_up(1, LOAD, 1));
+        let sent = fixture.bytes_sent_to(LAST) - start;
+        assert!(sent < 200_000, "{sent}");
+
+        fixture.cluster.nodes[0].engine.hold_background_reads(false);
+        assert!(fixture.catches_up(LAST, LOAD, 5));
+        assert_eq!(snapshots(&fixture), usize::from(needs_snapshot));
+    }
+}
+
+/// Each read outlasts the retry of a page request, and several more chunks of the log are due to spill meanwhile.
+#[test]
+fn replica_catches_up_although_each_read_takes_a_second() {
+    let load = Load::new(100, 7_000);
+    for is_wiped in [false, true] {
+        let mut fixture = fixture(64 << 20);
+        fixture.cluster.stop(LAST);
+        fixture.run(load, 5);
+        if is_wiped {
+            fixture.cluster.wipe(LAST);
+        } else {
+            fixture.cluster.start(LAST);
+        }
+
+        assert!((0..40).any(|_| {
+            fixture.cluster.nodes[0].engine.hold_background_reads(true);
+            fixture.catches_up(LAST, load, 1)
+        }));
+        assert_eq!(snapshots(&fixture), usize::from(is_wiped));
+    }
+}
+
+#[test]
 fn member_with_a_round_trip_of_entries_in_flight_has_caught_up_but_a_slow_one_has_not() {
     let load = Load::new(1_000, 100);
     let mut fixture = Fixture::new(3, Mode::Sync, WanCluster::default_bounds());

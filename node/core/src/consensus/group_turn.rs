@@ -381,7 +381,7 @@ impl Group {
             self.keep_lag_times(compact_to);
             self.raft.mut_store().compact(compact_to, work);
         }
-        if over_limit {
+        if over_limit && !self.log().defers_spill(unneeded) {
             self.raft.mut_store().spill(unneeded);
         }
     }

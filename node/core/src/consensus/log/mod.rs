@@ -19,26 +19,28 @@
 //!   that stores it (otherwise raft-rs does not start: protocol rule 31);
 //! * a compacted entry was applied in the same batch or an earlier one.
 
+mod chunk_reads;
 mod load;
 mod storage;
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeSet, VecDeque};
+use std::ops::Range;
 use std::sync::Arc;
+use std::task::Poll;
 
 use az::SaturatingAs;
 use meridian_storage::Engine;
 use raft::eraftpb::{ConfState, Entry, EntryType, HardState, Snapshot};
 
 use super::conf_change::member_change::can_bypass_voters;
-use super::log_records::{
-    RaftStateRecord, STATE_FORMAT, corruption_error, decode_entry, encode, encode_entry,
-};
+use super::log_records::{RaftStateRecord, STATE_FORMAT, encode, encode_entry};
 use super::spilled_entries::SpilledEntries;
 use crate::error::Error;
 use crate::ids::{GroupId, NodeId, ReplicaId};
 use crate::store::keys::raft_log::{RaftEntryKey, RaftStateKey};
 use crate::store::write_workspace::WriteWorkspace;
+use chunk_reads::{ChunkReads, read_entry};
 
 pub(crate) use super::log_records::EntryPosition;
 
@@ -71,6 +73,7 @@ pub(crate) struct GroupLog {
     conf: ConfState,
     truncated: EntryPosition,
     spilled: SpilledEntries,
+    pub(super) chunk_reads: RefCell<ChunkReads>,
     /// The engine from which spilled entries are read. `None` in the control group.
     engine: Option<Arc<dyn Engine>>,
     entries: VecDeque<Entry>,
@@ -115,6 +118,7 @@ impl GroupLog {
             conf,
             truncated,
             spilled: SpilledEntries::default(),
+            chunk_reads: RefCell::default(),
             engine: None,
             snapshot_targets: None,
             entries: VecDeque::new(),
@@ -181,6 +185,14 @@ impl GroupLog {
         }
     }
 
+    /// Whether the entries up to `index` stay in memory until a background read ends. Otherwise its member
+    /// would find newly spilled entries after every read, and never reach those in memory.
+    pub(super) fn defers_spill(&self, index: u64) -> bool {
+        let reads = self.chunk_reads.borrow();
+        let due = self.entries.iter().take_while(|entry| entry.index <= index);
+        reads.is_awaited && due.map(entry_size).sum::<u64>() <= reads.window_bytes()
+    }
+
     /// Returns the index of the last spilled entry, if there is one.
     pub(super) fn last_spilled(&self) -> Option<u64> {
         self.spilled.last().map(|chunk| chunk.last_index)
@@ -209,22 +221,42 @@ impl GroupLog {
             .saturating_add(self.spilled.bytes_after(index))
     }
 
+    /// Returns the indexes of the spilled entries from `first` up to `end` (exclusive), chunk by chunk.
+    fn spilled_chunks(&self, first: u64, end: u64) -> impl Iterator<Item = Range<u64>> {
+        let chunk_from = move |first: u64| {
+            let chunk = self.spilled.chunk_of(first).filter(|_| first < end)?;
+            Some(first..end.min(chunk.last_index.saturating_add(1)))
+        };
+        std::iter::successors(chunk_from(first), move |chunk| chunk_from(chunk.end))
+    }
+
     /// Reads spilled entries from `first`, up to `end` (exclusive) or to the end of their chunk.
     /// Returns `None` if `first` is not spilled or the read fails.
     pub(super) fn read_spilled(&self, first: u64, end: u64) -> Option<Vec<Entry>> {
-        let (chunk, engine) = self.spilled.chunk_of(first).zip(self.engine.as_ref())?;
-        let read = |index| {
-            let record = engine.get(&RaftEntryKey::encode(self.group, index))?;
-            let record =
-                record.ok_or_else(|| corruption_error(self.group, "an entry is missing"))?;
-            decode_entry(self.group, index, &record)
-        };
-        let entries: Result<Vec<Entry>, Error> = (first
-            ..end.min(chunk.last_index.saturating_add(1)))
-            .map(read)
-            .collect();
-        entries
-            .map_err(|error| self.spilled.read_error.set(Some(error)))
+        let (chunk, engine) = self
+            .spilled_chunks(first, end)
+            .next()
+            .zip(self.engine.as_deref())?;
+        let entries = chunk.map(|index| read_entry(engine, self.group, index));
+        self.ok_or_record(entries.collect())
+    }
+
+    /// Like [`GroupLog::read_spilled`], but does not wait for the disk.
+    fn poll_spilled(&self, first: u64, end: u64) -> Option<Poll<Vec<Entry>>> {
+        let mut chunks = self.spilled_chunks(first, end);
+        let (chunk, engine) = chunks.next().zip(self.engine.as_deref())?;
+        let entries = self
+            .chunk_reads
+            .borrow_mut()
+            .poll(engine, self.group, chunk, chunks);
+        Some(
+            self.ok_or_record(entries)?
+                .map_or(Poll::Pending, Poll::Ready),
+        )
+    }
+
+    fn ok_or_record<T>(&self, read: Result<T, Error>) -> Option<T> {
+        read.map_err(|error| self.spilled.read_error.set(Some(error)))
             .ok()
     }
 

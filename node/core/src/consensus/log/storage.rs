@@ -1,5 +1,7 @@
 //! Serves the log to raft-rs.
 
+use std::task::Poll;
+
 use raft::eraftpb::{Entry, Snapshot};
 use raft::{GetEntriesContext, RaftState, Storage, StorageError};
 
@@ -23,10 +25,19 @@ impl Storage for GroupLog {
             return Err(raft::Error::Store(StorageError::Compacted));
         }
         if low <= self.memory_start().index {
-            // After a failed read, Raft falls back to a snapshot.
-            return self
-                .read_spilled(low, high)
-                .ok_or(raft::Error::Store(StorageError::Compacted));
+            let entries = if context.can_async() {
+                self.poll_spilled(low, high)
+            } else {
+                self.read_spilled(low, high).map(Poll::Ready)
+            };
+            return match entries {
+                Some(Poll::Ready(entries)) => Ok(entries),
+                Some(Poll::Pending) => {
+                    Err(raft::Error::Store(StorageError::LogTemporarilyUnavailable))
+                }
+                // After a failed read, Raft falls back to a snapshot.
+                None => Err(raft::Error::Store(StorageError::Compacted)),
+            };
         }
         let mut max = max_size.into().unwrap_or(u64::MAX);
         // Only the entries for an append may be fetched asynchronously.

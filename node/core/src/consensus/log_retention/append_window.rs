@@ -21,6 +21,9 @@ impl Group {
 
     /// Sets each member's window. `limited_groups` is the number of the core's groups that share one.
     pub(crate) fn tick_append_windows(&mut self, limited_groups: usize) {
+        let limited_appends = (APPENDS_IN_FLIGHT_MAX / limited_groups.max(2)).max(2);
+        self.log().chunk_reads.borrow_mut().tick(limited_appends);
+
         let log_bytes = self
             .log()
             .bytes()
@@ -50,9 +53,39 @@ impl Group {
                         idle_ticks,
                     },
                 );
-                appends = (appends / limited_groups.max(2)).max(2);
+                appends = limited_appends;
             }
             self.raft.raft.adjust_max_inflight_msgs(replica.0, appends);
+        }
+    }
+
+    /// Returns whether an append waits for spilled entries to be read.
+    pub(crate) fn awaits_spilled_entries(&self) -> bool {
+        self.log().chunk_reads.borrow().is_awaited
+    }
+
+    /// Fills the members' windows with the spilled entries that have been read, and those that follow.
+    pub(crate) fn send_spilled_entries(&mut self) {
+        self.log().chunk_reads.borrow_mut().is_awaited = false;
+        let Some(last_spilled) = self.log().last_spilled().filter(|_| self.is_leader()) else {
+            return;
+        };
+
+        let raft = &mut self.raft.raft;
+        let behind = raft
+            .prs()
+            .iter()
+            .filter(|(_, progress)| progress.next_idx <= last_spilled);
+        let mut members: Vec<u64> = behind.map(|(id, _)| *id).collect();
+        members.sort_unstable();
+        for member in members.into_iter().filter(|id| *id != self.replica.0) {
+            let mut tried = None;
+            while let Some(next) = raft.prs().get(member).map(|progress| progress.next_idx)
+                && next <= raft.raft_log.last_index()
+                && tried.replace(next) != Some(next)
+            {
+                raft.send_append(member);
+            }
         }
     }
 

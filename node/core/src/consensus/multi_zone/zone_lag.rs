@@ -87,13 +87,12 @@ impl Group {
     /// Returns the time of the first committed command from the index `first` on.
     fn first_proposal_ms(&self, first: u64) -> Option<u64> {
         let committed = self.raft.raft.raft_log.committed;
-        let spilled = self.log().read_spilled(first, committed.saturating_add(1));
-        let in_memory = (first..=committed).filter_map(|index| self.log().entry(index));
+        let read = |index: u64| self.log().read_spilled(index, index.saturating_add(1));
+        let mut spilled = (first..=committed).map_while(read).flatten();
+        let mut in_memory = (first..=committed).filter_map(|index| self.log().entry(index));
         spilled
-            .iter()
-            .flatten()
-            .chain(in_memory)
-            .find_map(proposed_at_ms)
+            .find_map(|entry| proposed_at_ms(&entry))
+            .or_else(|| in_memory.find_map(proposed_at_ms))
     }
 }
 

@@ -19,6 +19,8 @@ pub(super) struct PageWindow {
     pub(super) acked_bytes: u64,
     /// The key after which the next page starts. `None` once the last page has been sent.
     next: Option<Bytes>,
+    /// The number of pages that the requests since the last read allow.
+    allowed: usize,
 }
 
 impl PageWindow {
@@ -31,25 +33,31 @@ impl PageWindow {
         self.next.is_none() && self.ends.is_empty()
     }
 
-    /// Handles the request for the page that follows the key `after`. Returns how many pages may be
-    /// sent in response. Two for each acknowledgment double the window in every round trip.
-    pub(super) fn record_request(&mut self, after: Bytes) -> usize {
+    /// Handles the request for the page that follows the key `after`. Returns whether that changes which
+    /// page is next. Two pages for each acknowledgment double the window in every round trip.
+    pub(super) fn record_request(&mut self, after: Bytes) -> bool {
         self.acked_key = after.clone();
         if let Some(position) = self.ends.iter().position(|(end, _)| *end == after) {
             let acked = self.ends.drain(..=position).map(|(_, bytes)| bytes);
             self.acked_bytes = acked.fold(self.acked_bytes, u64::saturating_add);
-            return 2;
+            self.allowed = self.allowed.saturating_add(2);
+            return false;
         }
 
         self.ends.clear();
-        self.next = Some(after);
-        1
+        self.allowed = 1;
+        self.next.replace(after) != self.next
     }
 
-    /// Returns the key after which the next page starts, unless `pages_max` are in flight. One page is
-    /// always allowed.
-    pub(super) fn next_page(&self, pages_max: usize) -> Option<Bytes> {
-        self.next.clone().filter(|_| self.len() < pages_max.max(1))
+    /// Returns the key after which the next page starts, and how many pages to read so that at most
+    /// `pages_max` are in flight. One page in flight is always allowed.
+    pub(super) fn take_next_pages(&mut self, pages_max: usize) -> Option<(Bytes, usize)> {
+        let room = pages_max.max(1).saturating_sub(self.len());
+        let count = std::mem::take(&mut self.allowed).min(room);
+        self.next
+            .clone()
+            .filter(|_| count > 0)
+            .map(|after| (after, count))
     }
 
     /// Records that the next page was sent. `end` is its last key, unless it ends the snapshot.
@@ -66,13 +74,15 @@ mod tests {
     /// Requests the page after `after` of a snapshot of nine pages, each of which ends with its number.
     /// Returns the numbers of the pages that are sent.
     fn request(window: &mut PageWindow, after: u8, pages_max: usize) -> Vec<u8> {
-        let allowed = window.record_request(vec![after].into());
-        let send = |_| {
-            let page = window.next_page(pages_max)?.first()? + 1;
-            window.record_sent((page < 9).then(|| vec![page].into()), 1);
-            Some(page)
+        window.record_request(vec![after].into());
+        let Some((after, count)) = window.take_next_pages(pages_max) else {
+            return Vec::new();
         };
-        (0..allowed).map_while(send).collect()
+        let pages: Vec<u8> = (after[0] + 1..=9).take(count).collect();
+        for &page in &pages {
+            window.record_sent((page < 9).then(|| vec![page].into()), 1);
+        }
+        pages
     }
 
     #[test]

@@ -2,14 +2,14 @@
 //! open, from which followers fetch pages.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::ControlFlow;
+use std::sync::Arc;
 
 use az::SaturatingAs;
-use bytes::Bytes;
-use meridian_storage::View;
+use meridian_storage::{BackgroundRead, Engine};
 use rand::Rng;
 use rand::rngs::StdRng;
 
+use super::page_reads::{Page, PageSource, ranges_after};
 use super::page_window::PageWindow;
 use crate::api::catch_up::{CatchUp, CatchUpMethod, CatchUpTarget, CopyPosition};
 use crate::api::peer_message::{PeerMessage, RaftSnapshotMessage};
@@ -21,7 +21,6 @@ use crate::limits::{
     VIEW_LINGER_MS_MAX, VIEWS_MAX,
 };
 use crate::node_context::NodeContext;
-use crate::store::keys;
 use crate::time::Now;
 use crate::tracker::RequestTracker;
 
@@ -33,16 +32,25 @@ pub(crate) struct SnapshotSenders {
     requested: BTreeSet<GroupId>,
 }
 
+/// Identifies the copy of one snapshot to one follower.
+#[derive(Clone, Copy)]
+pub(crate) struct Transfer {
+    pub(crate) group: GroupId,
+    snapshot: u64,
+    to: NodeId,
+}
+
 struct OutgoingSnapshot {
     group: GroupId,
-    /// The log index of the state in `view`.
+    /// The log index of the state in `source`.
     index: u64,
-    view: Box<dyn View>,
-    page_bytes: usize,
+    source: Arc<PageSource>,
     /// Whether this is the group's newest snapshot, which Raft gives to further followers.
     is_offered: bool,
     /// The followers that have begun to fetch the snapshot.
     windows: BTreeMap<NodeId, PageWindow>,
+    /// The next pages of those followers, while they are being read.
+    reads: BTreeMap<NodeId, BackgroundRead<Result<Vec<Page>, Error>>>,
     used_at: Now,
     /// When a follower that needs this snapshot was last found to be unresponsive.
     stalled_at: Now,
@@ -58,68 +66,38 @@ impl OutgoingSnapshot {
         is_finished || now.mono_ns >= self.used_at.after_ms(VIEW_IDLE_MS_MAX)
     }
 
-    /// Returns the pages to send to the follower on `to`, which has requested the one after `after`.
-    fn serve(
+    /// Returns the pages that have been read for the follower on `to`, and starts to read those that its
+    /// window has room for.
+    fn poll_pages(
         &mut self,
-        snapshot: u64,
+        engine: &dyn Engine,
         to: NodeId,
-        after: Bytes,
         pages_max: usize,
-    ) -> Result<Vec<RaftSnapshotMessage>, Error> {
-        let mut window = self.windows.remove(&to).unwrap_or_default();
-        let mut pages = Vec::new();
-        for _ in 0..window.record_request(after) {
-            let Some(after) = window.next_page(pages_max) else {
+    ) -> Result<Vec<Page>, Error> {
+        let window = self.windows.entry(to).or_default();
+        let start_read = |(after, count)| {
+            let source = Arc::clone(&self.source);
+            BackgroundRead::start(engine, move || source.read_pages(after, count))
+        };
+
+        let mut ready = Vec::new();
+        while let Some(read) = self
+            .reads
+            .remove(&to)
+            .or_else(|| window.take_next_pages(pages_max).map(start_read))
+        {
+            let Some(pages) = read.take() else {
+                self.reads.insert(to, read);
                 break;
             };
-            let (records, done) = self.read_page(&after)?;
-            let end = records.last().filter(|_| !done).map(|(key, _)| key.clone());
-            let bytes: usize = records
-                .iter()
-                .map(|(key, value)| key.len() + value.len())
-                .sum();
-            window.record_sent(end, bytes.saturating_as::<u64>());
-            self.is_fully_sent |= done;
-            pages.push(RaftSnapshotMessage::Page {
-                snapshot,
-                after,
-                records,
-                done,
-            });
-        }
-
-        self.windows.insert(to, window);
-        Ok(pages)
-    }
-
-    /// Returns one page of the records that follow the key `after`, and whether it is the last.
-    fn read_page(&self, after: &[u8]) -> Result<(Vec<(Bytes, Bytes)>, bool), Error> {
-        let mut records = Vec::new();
-        let mut bytes = 0_usize;
-        let mut done = true;
-        for (start, to) in ranges_after(self.group, after) {
-            self.view.scan(&start, &to, &mut |key, value| {
-                if bytes >= self.page_bytes {
-                    done = false;
-                    return ControlFlow::Break(());
-                }
-                bytes = bytes.saturating_add(key.len()).saturating_add(value.len());
-                records.push((Bytes::copy_from_slice(key), Bytes::copy_from_slice(value)));
-                ControlFlow::Continue(())
-            })?;
-            if !done {
-                break;
+            for page in pages? {
+                window.record_sent(page.end(), page.bytes.saturating_as::<u64>());
+                self.is_fully_sent |= page.done;
+                ready.push(page);
             }
         }
-        Ok((records, done))
+        Ok(ready)
     }
-}
-
-/// Returns the key ranges of a group's state that follow the key `after`.
-fn ranges_after(group: GroupId, after: &[u8]) -> Vec<(Vec<u8>, Vec<u8>)> {
-    let ranges = keys::group_state_ranges(group).into_iter();
-    let clipped = ranges.map(|(from, to)| (from.max(keys::successor(after)), to));
-    clipped.filter(|(from, to)| from < to).collect()
 }
 
 impl SnapshotSenders {
@@ -196,10 +174,14 @@ impl SnapshotSenders {
         let snapshot = OutgoingSnapshot {
             group: group.id,
             index: group.machine.applied(),
-            view,
-            page_bytes: node.config.bounds.snapshot_page_bytes,
+            source: Arc::new(PageSource {
+                group: group.id,
+                view,
+                page_bytes: node.config.bounds.snapshot_page_bytes,
+            }),
             is_offered: true,
             windows: BTreeMap::new(),
+            reads: BTreeMap::new(),
             used_at: node.now,
             stalled_at: Now::default(),
             is_fully_sent: false,
@@ -248,37 +230,25 @@ impl SnapshotSenders {
         &mut self,
         node: &NodeContext,
         tracker: &mut RequestTracker,
-        mut group: Option<&mut Group>,
+        group: Option<&mut Group>,
         from: NodeId,
         id: GroupId,
         body: RaftSnapshotMessage,
     ) -> bool {
         match body {
             RaftSnapshotMessage::Fetch { snapshot, after } => {
-                let pages = self.serve_fetch(node, from, id, snapshot, after);
-                let pages = pages.unwrap_or_else(|error| {
-                    tracker.out.report_read_error(&error);
-                    if let Some(group) = &mut group {
-                        group.record_failed_read(&error);
+                let transfer = Transfer {
+                    group: id,
+                    snapshot,
+                    to: from,
+                };
+                if let Some(open) = self.snapshot_of(transfer) {
+                    open.used_at = node.now;
+                    if open.windows.entry(from).or_default().record_request(after) {
+                        open.reads.remove(&from);
                     }
-                    None
-                });
-
-                let mut needs_turn = false;
-                if pages.is_none()
-                    && let Some(group) = group
-                    && let Some(replica) = group.replica_on_node(from)
-                {
-                    group.report_snapshot_failure(replica);
-                    self.record_request(group);
-                    needs_turn = true;
                 }
-
-                for body in pages.unwrap_or_else(|| vec![RaftSnapshotMessage::Lost { snapshot }]) {
-                    let message = PeerMessage::RaftSnapshot { group: id, body };
-                    tracker.out.messages.push((from, message));
-                }
-                needs_turn
+                self.send_pages(node, tracker, group, transfer)
             }
             RaftSnapshotMessage::Page { .. } | RaftSnapshotMessage::Lost { .. } => {
                 let Some(group) = group else {
@@ -293,25 +263,73 @@ impl SnapshotSenders {
         }
     }
 
-    /// Returns the pages with which to respond to a request, or `None` if the snapshot is not open.
-    fn serve_fetch(
+    fn snapshot_of(&mut self, transfer: Transfer) -> Option<&mut OutgoingSnapshot> {
+        let open = self.open.get_mut(&transfer.snapshot);
+        open.filter(|open| open.group == transfer.group)
+    }
+
+    /// Returns the transfers whose next pages are being read.
+    pub(crate) fn reading(&self) -> impl Iterator<Item = Transfer> {
+        self.open.iter().flat_map(|(snapshot, open)| {
+            open.reads.keys().map(|to| Transfer {
+                group: open.group,
+                snapshot: *snapshot,
+                to: *to,
+            })
+        })
+    }
+
+    /// Sends the pages of a transfer that have been read, or ends the transfer if its snapshot is closed
+    /// or unreadable. Returns whether the group has work for the next event loop turn.
+    pub(crate) fn send_pages(
         &mut self,
         node: &NodeContext,
-        from: NodeId,
-        id: GroupId,
-        snapshot_id: u64,
-        after: Bytes,
-    ) -> Result<Option<Vec<RaftSnapshotMessage>>, Error> {
-        let pages_max = self.window_pages(node, from);
-        let open = self.open.get_mut(&snapshot_id);
-        let Some(snapshot) = open.filter(|snapshot| snapshot.group == id) else {
-            return Ok(None);
-        };
+        tracker: &mut RequestTracker,
+        mut group: Option<&mut Group>,
+        transfer: Transfer,
+    ) -> bool {
+        let Transfer { snapshot, to, .. } = transfer;
+        let pages_max = self.window_pages(node, to);
+        let pages = self.snapshot_of(transfer).and_then(|open| {
+            let pages = open.poll_pages(&*node.engine, to, pages_max);
+            if let Err(error) = &pages {
+                open.windows.remove(&to);
+                tracker.out.report_read_error(error);
+                if let Some(group) = &mut group {
+                    group.record_failed_read(error);
+                }
+            }
+            pages.ok()
+        });
 
-        snapshot.used_at = node.now;
-        snapshot
-            .serve(snapshot_id, from, after, pages_max)
-            .map(Some)
+        let mut send = |body| {
+            let message = PeerMessage::RaftSnapshot {
+                group: transfer.group,
+                body,
+            };
+            tracker.out.messages.push((to, message));
+        };
+        if let Some(pages) = pages {
+            for page in pages {
+                send(RaftSnapshotMessage::Page {
+                    snapshot,
+                    after: page.after,
+                    records: page.records,
+                    done: page.done,
+                });
+            }
+            return false;
+        }
+
+        send(RaftSnapshotMessage::Lost { snapshot });
+        if let Some(group) = group
+            && let Some(replica) = group.replica_on_node(to)
+        {
+            group.report_snapshot_failure(replica);
+            self.record_request(group);
+            return true;
+        }
+        false
     }
 
     /// Returns how many pages of one snapshot may be in flight to `to`. The transfers share the core's
@@ -322,8 +340,12 @@ impl SnapshotSenders {
             return 1;
         }
 
-        let windows = self.open.values().flat_map(|open| open.windows.values());
-        let transfers = windows.filter(|window| window.len() > 0).count();
+        let transfers = self.open.values().flat_map(|open| {
+            open.windows
+                .iter()
+                .filter(|(to, window)| window.len() > 0 || open.reads.contains_key(to))
+        });
+        let transfers = transfers.count();
         (SNAPSHOT_PAGES_IN_FLIGHT_MAX / transfers.max(1)).min(SNAPSHOT_WINDOW_PAGES)
     }
 }
