@@ -334,7 +334,7 @@ pub const VIEW_IDLE_MS_MAX: u64 = 30_000;
 /// Time without requests after which the view of a paged transfer is closed once its last page has
 /// been sent. It is long enough to resend that page and for the receiver to finish. With the normal
 /// idle timeout, a node that needs many views in sequence, such as after a disk loss, would wait
-/// for free slots.
+/// for free slots. It also applies to a Raft snapshot that no follower has begun to fetch.
 pub const VIEW_LINGER_MS_MAX: u64 = 5_000;
 
 /// Maximum time that a remote hybrid clock may be ahead. The local clock does not follow one that

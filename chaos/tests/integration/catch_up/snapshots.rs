@@ -18,8 +18,8 @@ const LAST: usize = 2;
 const OLD_KEYS: u64 = 100;
 const NEW_KEYS: u64 = 300;
 
-/// Returns a cluster whose last replica has the old keys, and all pages of a snapshot but the last.
-fn fixture() -> Fixture {
+/// Returns a cluster whose last replica is stopped, has the old keys, and needs a snapshot for the new ones.
+fn stopped_fixture() -> Fixture {
     let bounds = ConfigurableLimits {
         log_entries_max: 48,
         catch_up_bytes: 0,
@@ -33,7 +33,12 @@ fn fixture() -> Fixture {
     fixture.cluster.stop(LAST);
     fixture.run(Load::new(NEW_KEYS, 2_000), 1);
     fixture.cluster.run(1_000);
+    fixture
+}
 
+/// Returns a cluster whose last replica has the old keys, and all pages of a snapshot but the last.
+fn fixture() -> Fixture {
+    let mut fixture = stopped_fixture();
     let keyspace = fixture.keyspace;
     fixture.cluster.intercept(move |envelope| {
         matches!(&envelope.message, PeerMessage::RaftSnapshot { group, body: RaftSnapshotMessage::Page { done: true, .. } }
@@ -107,6 +112,21 @@ fn view_closes_early_if_a_responsive_follower_no_longer_fetches_it() {
     fixture.cluster.run(VIEW_LINGER_MS_MAX + 1_000);
 
     assert!(is_sent_again(&mut fixture));
+}
+
+#[test]
+fn follower_that_restarts_before_its_first_request_is_soon_offered_another_snapshot() {
+    let mut fixture = stopped_fixture();
+    fixture
+        .cluster
+        .intercept(|envelope| matches!(envelope.message, PeerMessage::RaftSnapshot { .. }));
+    fixture.cluster.start(LAST);
+    fixture.cluster.run(2_000);
+    assert!(!fixture.cluster.intercepted.is_empty());
+
+    fixture.cluster.start(LAST);
+    fixture.cluster.intercepted.clear();
+    finish(&mut fixture);
 }
 
 #[test]

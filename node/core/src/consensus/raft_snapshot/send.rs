@@ -61,9 +61,10 @@ struct OutgoingSnapshot {
 impl OutgoingSnapshot {
     fn is_idle(&self, now: Now) -> bool {
         let needed_at = self.used_at.max(self.stalled_at);
-        let is_finished =
-            self.is_fully_sent && now.mono_ns >= needed_at.after_ms(VIEW_LINGER_MS_MAX);
-        is_finished || now.mono_ns >= self.used_at.after_ms(VIEW_IDLE_MS_MAX)
+        // Raft repeats an offer that was lost only after the view has closed.
+        let is_in_progress = !self.windows.is_empty() && !self.is_fully_sent;
+        let is_unneeded = !is_in_progress && now.mono_ns >= needed_at.after_ms(VIEW_LINGER_MS_MAX);
+        is_unneeded || now.mono_ns >= self.used_at.after_ms(VIEW_IDLE_MS_MAX)
     }
 
     /// Returns the pages that have been read for the follower on `to`, and starts to read those that its
