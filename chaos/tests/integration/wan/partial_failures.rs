@@ -107,6 +107,34 @@ fn every_zone_serves_within_ten_seconds_of_a_cut_link_in_any_direction() {
     run(&[(0, 1), (1, 0)], InjectedBug::NoDetours.switches()).unwrap_err();
 }
 
+/// The links never fail and recover at the same instant, which must not pass for one cut link.
+#[test]
+fn zone_that_is_partitioned_again_rejects_a_put_within_a_second() {
+    for partition_ms in [1_700, 2_000, 2_300, 2_600] {
+        let (mut cluster, _) = start(Topology::THREE_BY_ONE, InjectedBugs::default());
+        let keyspace = KeyspaceSpec::SYNC.create(&mut cluster, "home").unwrap();
+        let partition = |cluster: &mut WanCluster| {
+            cluster.intercept(|envelope| (envelope.from == 0) != (envelope.to == 0));
+        };
+
+        partition(&mut cluster);
+        cluster.run(partition_ms);
+        cluster.intercept(|envelope| matches!((envelope.from, envelope.to), (0, 2) | (2, 0)));
+        cluster.run(600);
+        cluster.intercept(|_| false);
+        cluster.run(3_000);
+
+        partition(&mut cluster);
+        let write = put(&mut cluster, keyspace, "a", "1");
+        let id = cluster.submit(0, Request::from(write));
+        let response = cluster.await_response(id, 1_000);
+        assert!(
+            matches!(response, Some(Err(_))),
+            "{partition_ms}: {response:?}"
+        );
+    }
+}
+
 #[test]
 fn mirror_zone_opens_a_forwarded_view_on_short_and_long_links() {
     let mut cluster = WanCluster::new(

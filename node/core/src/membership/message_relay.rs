@@ -18,6 +18,7 @@
 //!
 //! A node of a third zone relays only if neither the sender's nor the receiver's zone has a relay,
 //! which is the case when the link between the two zones is cut, or a node is cut off from its own zone.
+//! Such a relay doubles the timeouts, so a partition of the sender must not start one.
 //!
 //! Relaying is not reliable. Like a link, it can lose, duplicate and reorder messages.
 //!
@@ -55,11 +56,14 @@ fn compute_routes(
     own: NodeId,
     reachability: &Reachability,
     ineligible: &UnhealthyNodes,
+    current: &RelayRoutes,
 ) -> RelayRoutes {
     let route = |to: NodeId| {
         let mut candidates = relay_candidates(catalog, own, to, reachability);
         if candidates.is_empty() {
-            let nodes = catalog.nodes.keys().copied();
+            let nodes = catalog.nodes.keys().copied().filter(|node| {
+                current.contains_key(&to) || reachability.has_failed_without(to, *node)
+            });
             candidates.extend(nodes.filter(|node| reachability.can_peer_reach(*node, to)));
         }
         Some((to, choose_relay(&candidates, to, ineligible)?))
@@ -130,6 +134,7 @@ impl Membership {
             node.config.node,
             &self.reachability,
             &self.ineligible,
+            &node.routes.relays,
         );
         if node.config.injected_bugs.no_relays.is_on() {
             relays.clear();

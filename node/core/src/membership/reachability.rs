@@ -6,7 +6,7 @@
 //!
 //! Unreachable does not mean down: a node that no peer can reach may still be serving its clients.
 //!
-//! Memory bound: one link state, two times and one list of unreachable nodes for each node of the
+//! Memory bound: one link state, three times and one list of unreachable nodes for each node of the
 //! cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,6 +28,10 @@ pub(super) const REPORT_DELAY_MS_MAX: u64 = 6 * CHECK_INTERVAL_MS;
 /// Number of consecutive checks with a response after which an unreachable node is reachable again.
 /// A flapping link therefore counts as down.
 const RECOVERY_CHECKS_MIN: u32 = 5;
+
+/// Time after a missed check in which a peer's responses do not show that another link is cut. After a
+/// partition, the links reconnect at slightly different times.
+const UNSTEADY_MS: u64 = 3 * CHECK_INTERVAL_MS;
 
 /// The state of the link from this node to a peer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -71,6 +75,8 @@ pub(crate) struct Reachability {
     /// The nodes that each peer cannot reach, according to its latest heartbeat.
     peer_reports: BTreeMap<NodeId, BTreeSet<NodeId>>,
     check_due_ns: u64,
+    /// For each peer that has recently missed a check, the time until which it counts as unsteady.
+    unsteady_until_ns: BTreeMap<NodeId, u64>,
     /// The time since which each unreachable peer has been unreachable.
     unreachable_since: BTreeMap<NodeId, Now>,
     /// The time until which each peer counts as up, because a relay has delivered a control group
@@ -120,6 +126,15 @@ impl Reachability {
         }
         self.check_due_ns = now.after_ms(CHECK_INTERVAL_MS);
         let responded = std::mem::take(&mut self.responded);
+        self.unsteady_until_ns
+            .retain(|_, until_ns| now.mono_ns < *until_ns);
+        for (node, link) in &self.links {
+            if *link != LinkState::Unknown && !responded.contains(node) {
+                self.unsteady_until_ns
+                    .insert(*node, now.after_ms(UNSTEADY_MS));
+            }
+        }
+
         let next_state = |node: &NodeId| {
             let before = self.links.get(node).copied().unwrap_or_default();
             (*node, before.after_check(responded.contains(node)))
@@ -157,6 +172,16 @@ impl Reachability {
     /// Returns whether `node` is reachable from this node.
     pub(super) fn is_reachable(&self, node: NodeId) -> bool {
         matches!(self.links.get(&node), Some(LinkState::Up { .. }))
+    }
+
+    /// Returns whether the unreachable `node` has missed the last check while `other` has responded
+    /// steadily. That distinguishes a cut link from the start or end of this node's partition.
+    pub(super) fn has_failed_without(&self, node: NodeId, other: NodeId) -> bool {
+        let is_recovering = matches!(
+            self.links.get(&node),
+            Some(LinkState::Down { responded: 1.. })
+        );
+        !is_recovering && !self.unsteady_until_ns.contains_key(&other)
     }
 
     /// Returns how long `node` has been unreachable, in milliseconds, or 0 if it is reachable.
