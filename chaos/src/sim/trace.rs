@@ -238,6 +238,9 @@ fn summarize_replication(body: &ReplicationMessage) -> String {
             operations,
             ..
         } => format!("compare-recalled {session} {}", operations.len()),
+        ReplicationMessage::CheckTombstones { tombstones, .. } => {
+            format!("check-tombstones {}", tombstones.len())
+        }
         ReplicationMessage::AntiEntropyLost { session } => format!("compare-lost {session}"),
     }
 }

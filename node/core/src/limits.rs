@@ -349,6 +349,14 @@ pub const KEEP_LOSERS_MS_MAX: u64 = 366 * 24 * 60 * 60 * 1000;
 /// last-writer-wins conflict and whose retention period has ended.
 pub const LOSER_SCAN_KEYS_MAX: usize = 256;
 
+/// Maximum number of keys whose tombstones a leader compares with other zones at a time. Each costs
+/// one read in every zone.
+pub const TOMBSTONE_CHECK_KEYS_MAX: usize = 128;
+
+/// Interval between those comparisons. It is long, because they repeat for as long as a delete is in
+/// conflict with a write, and rarely find a difference.
+pub const TOMBSTONE_CHECK_INTERVAL_MS: u64 = 5_000;
+
 /// Maximum number of tombstones that one operation drops.
 pub const TOMBSTONES_DROPPED_MAX: usize = 512;
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use meridian_causal::{Content, Hlc, Incarnation, OpId, TransactionTag, VersionVector};
+use meridian_causal::{Content, Dot, Hlc, Incarnation, OpId, TransactionTag, VersionVector};
 use meridian_core::api::peer_message::{RangeKeyHashes, RangeStates, ReplicationMessage};
 use meridian_core::api::write::Effect;
 use meridian_proto::peer::v1 as pb;
@@ -124,6 +124,12 @@ pub(crate) fn to_wire(body: ReplicationMessage) -> Body {
             differences: differences.into_iter().map(states_to_wire).collect(),
             next,
         }),
+        ReplicationMessage::CheckTombstones { stable, tombstones } => {
+            Body::CheckTombstones(pb::CheckTombstones {
+                stable: vector_to_wire(&stable),
+                tombstones: tombstones.into_iter().map(tombstone_to_wire).collect(),
+            })
+        }
         ReplicationMessage::AntiEntropyLost { session } => {
             Body::CompareLost(pb::CompareLost { session })
         }
@@ -196,10 +202,31 @@ pub(crate) fn from_wire(body: Option<Body>) -> Result<ReplicationMessage, WireEr
         },
         Body::CompareKeys(keys) => key_hashes_from_wire(keys),
         Body::CompareDifferences(found) => differences_from_wire(found),
+        Body::CheckTombstones(check) => ReplicationMessage::CheckTombstones {
+            stable: vector_from_wire("stable", &check.stable)?,
+            tombstones: check
+                .tombstones
+                .into_iter()
+                .map(tombstone_from_wire)
+                .collect(),
+        },
         Body::CompareLost(lost) => ReplicationMessage::AntiEntropyLost {
             session: lost.session,
         },
     })
+}
+
+fn tombstone_to_wire((key, dot): (Bytes, Dot)) -> pb::ListedTombstone {
+    pb::ListedTombstone {
+        key,
+        incarnation: dot.incarnation.raw(),
+        counter: dot.counter,
+    }
+}
+
+fn tombstone_from_wire(listed: pb::ListedTombstone) -> (Bytes, Dot) {
+    let incarnation = Incarnation::from_raw(listed.incarnation);
+    (listed.key, Dot::new(incarnation, listed.counter))
 }
 
 fn states_to_wire(range: RangeStates) -> pb::RangeStates {

@@ -177,7 +177,16 @@ fn replication() -> impl Strategy<Value = ReplicationMessage> {
         ),
         any::<u64>().prop_map(|session| ReplicationMessage::AntiEntropyLost { session }),
         key_comparison(),
+        tombstone_check(),
     ]
+}
+
+fn tombstone_check() -> impl Strategy<Value = ReplicationMessage> {
+    (vector(), bytes(), any::<u64>(), any::<u64>()).prop_map(|(stable, key, raw, counter)| {
+        let dot = meridian_causal::Dot::new(Incarnation::from_raw(raw), counter);
+        let tombstones = vec![(key, dot)];
+        ReplicationMessage::CheckTombstones { stable, tombstones }
+    })
 }
 
 fn key_comparison() -> impl Strategy<Value = ReplicationMessage> {

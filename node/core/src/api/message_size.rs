@@ -77,6 +77,9 @@ fn replication_size(body: &ReplicationMessage) -> usize {
             .map(|range| range.from.len() + range.to.len() + pairs_size(&range.states) + OVERHEAD)
             .sum(),
         ReplicationMessage::AntiEntropyOpIds { operations, .. } => pairs_size(operations),
+        ReplicationMessage::CheckTombstones { tombstones, .. } => {
+            tombstones.iter().map(|(key, _)| key.len() + OVERHEAD).sum()
+        }
         ReplicationMessage::NeedsAntiEntropy
         | ReplicationMessage::AntiEntropyOpen { .. }
         | ReplicationMessage::AntiEntropyOpened { .. }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use meridian_causal::{Incarnation, VersionVector};
+use meridian_causal::{Dot, Incarnation, VersionVector};
 use raft::eraftpb;
 
 use crate::api::fast_path::FastPathMessage;
@@ -225,6 +225,14 @@ pub enum ReplicationMessage {
     AntiEntropyLost {
         /// The id of the anti-entropy round.
         session: u64,
+    },
+    /// Lists tombstones that have a live sibling, so that a zone that has dropped one removes it
+    /// everywhere. Requires feature level `TOMBSTONE_CHECK`.
+    CheckTombstones {
+        /// The writes that the listing group knows every zone to have received.
+        stable: VersionVector,
+        /// The key and the dot of each tombstone.
+        tombstones: Vec<(Bytes, Dot)>,
     },
 }
 

@@ -125,6 +125,7 @@ impl TrafficClassifier {
             PeerMessage::Replication { body, .. } => matches!(
                 body,
                 ReplicationMessage::Effects { .. }
+                    | ReplicationMessage::CheckTombstones { .. }
                     | ReplicationMessage::AntiEntropyRanges { .. }
                     | ReplicationMessage::AntiEntropyCompareKeys { .. }
                     | ReplicationMessage::AntiEntropyDifferences { .. }

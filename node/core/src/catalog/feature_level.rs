@@ -161,6 +161,9 @@ impl FeatureLevel {
     /// An alter copies keys without recording an op id for each.
     pub const INITIAL_COPY: Self = Self::CATALOG_SECTIONS;
 
+    /// Zones index and compare the tombstones that have a live sibling.
+    pub const TOMBSTONE_CHECK: Self = Self::CATALOG_SECTIONS;
+
     /// A former leader keeps serving its anti-entropy views. Two nodes may then have views for one round, and
     /// older receivers would accept pages from both.
     pub const LASTING_VIEWS: Self = Self::CATALOG_SECTIONS;

@@ -405,6 +405,7 @@ fn observe_stages(command: &Command, out: &mut Outputs) {
             | Op::RaiseLevel { .. }
             | Op::Backup(_)
             | Op::SetConflictPolicy(_)
+            | Op::RemoveStrandedTombstones { .. }
             | Op::DropLwwLosers { .. }
             | Op::MarkLwwLosers { .. }
             | Op::MarkOpIdsLost { .. }

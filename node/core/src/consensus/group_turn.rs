@@ -465,6 +465,7 @@ fn op_waiter(op: &Op) -> Option<ProposalWaiter> {
         | Op::RaiseLevel { .. }
         | Op::Backup(_)
         | Op::SetConflictPolicy(_)
+        | Op::RemoveStrandedTombstones { .. }
         | Op::DropLwwLosers { .. }
         | Op::MarkLwwLosers { .. }
         | Op::MarkOpIdsLost { .. }

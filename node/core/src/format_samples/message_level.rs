@@ -71,6 +71,13 @@ impl VariantLevels {
                 level: FeatureLevel::KEY_COMPARISON,
                 cause: ("ReplicationMessage", "AntiEntropyCompareKeys"),
             }),
+            PeerMessage::Replication {
+                body: ReplicationMessage::CheckTombstones { .. },
+                ..
+            } => Ok(MessageLevel {
+                level: FeatureLevel::TOMBSTONE_CHECK,
+                cause: ("ReplicationMessage", "CheckTombstones"),
+            }),
             PeerMessage::Relayed(relayed) => {
                 let envelope = MessageLevel {
                     level: FeatureLevel::AGREED_TIME,

@@ -110,6 +110,7 @@ pub(crate) const fn is_logged_by_leader(body: &ReplicationMessage) -> bool {
     matches!(
         body,
         ReplicationMessage::Effects { .. }
+            | ReplicationMessage::CheckTombstones { .. }
             | ReplicationMessage::AntiEntropyDifferences { .. }
             | ReplicationMessage::AntiEntropyStates { .. }
             | ReplicationMessage::AntiEntropyOpIds { .. }

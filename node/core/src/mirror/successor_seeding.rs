@@ -86,12 +86,8 @@ impl Mirrors {
             tracker.out.messages.push((next, message));
             return;
         }
-        let InboundMessage {
-            from,
-            reply_to,
-            body,
-        } = request;
-        let response = match body {
+        let (from, reply_to) = (request.from, request.reply_to);
+        let response = match request.body {
             ReplicationMessage::AntiEntropyOpen { session } => {
                 self.open_seed_session(node, session, shard, from, to)
             }
@@ -119,6 +115,7 @@ impl Mirrors {
             // A mirror ignores all other replication messages.
             ReplicationMessage::Subscribe { .. }
             | ReplicationMessage::Effects { .. }
+            | ReplicationMessage::CheckTombstones { .. }
             | ReplicationMessage::NeedsAntiEntropy
             | ReplicationMessage::AntiEntropyOpened { .. }
             | ReplicationMessage::AntiEntropyRanges { .. }

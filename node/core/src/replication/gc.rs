@@ -99,6 +99,11 @@ pub(super) struct GarbageCollector {
 }
 
 impl GarbageCollector {
+    /// Returns the stable vector as of the last round.
+    pub(super) fn stable(&self) -> &VersionVector {
+        self.stability.stable()
+    }
+
     /// Records the report of another zone's group that none of the live versions it has `received`
     /// expires by `nothing_ends_by_ms`.
     pub(super) fn record_expiries(

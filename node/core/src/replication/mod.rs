@@ -47,6 +47,7 @@ pub(crate) mod send_batching;
 mod sender;
 mod split_peers;
 mod successor_seeding;
+mod tombstone_check;
 pub(crate) mod work_share;
 
 use std::collections::BTreeMap;
@@ -60,6 +61,7 @@ use quarantine::{can_receive, can_send};
 use receiver::EffectReceiver;
 use sender::EffectSender;
 use successor_seeding::seed_mirror;
+use tombstone_check::TombstoneCheck;
 
 use crate::api::catch_up::CopyPosition;
 use crate::api::peer_message::ReplicationMessage;
@@ -105,6 +107,7 @@ pub(crate) struct Replicator {
     receiver: EffectReceiver,
     anti_entropy: AntiEntropyReceiver,
     gc: GarbageCollector,
+    tombstone_check: TombstoneCheck,
     rebuild: RebuildProgress,
     known: PeerVectors,
 }
@@ -202,6 +205,9 @@ impl Replicator {
                     effects,
                 };
                 self.handle_effects(proposer, from, reply_to, delivery, &received, context);
+            }
+            ReplicationMessage::CheckTombstones { stable, tombstones } => {
+                tombstone_check::handle_page(proposer, &stable, tombstones, context);
             }
             ReplicationMessage::NeedsAntiEntropy
             | ReplicationMessage::AntiEntropyOpened { .. }
@@ -379,6 +385,12 @@ impl Replicator {
             .start_expiry_repair(proposer.group(), &mut self.receiver, context);
         self.gc
             .collect_garbage(proposer, &mut self.known, &self.sender, context);
+        self.tombstone_check.send_due(
+            proposer.group(),
+            self.gc.stable(),
+            &mut self.receiver,
+            context,
+        );
     }
 
     /// Starts an anti-entropy round with `side`, unless a round is in progress.

@@ -184,6 +184,7 @@ fn proves_rollback(body: &ReplicationMessage, meta: &ShardMeta, sent_max: u64) -
                     .any(|effect| context_exceeds(&effect.replaced))
         }
         ReplicationMessage::AntiEntropyOpened { snapshot, .. } => exceeds(snapshot),
+        ReplicationMessage::CheckTombstones { stable, .. } => exceeds(stable),
         ReplicationMessage::NeedsAntiEntropy
         | ReplicationMessage::AntiEntropyOpen { .. }
         | ReplicationMessage::AntiEntropyHashes { .. }

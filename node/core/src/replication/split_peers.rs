@@ -31,6 +31,7 @@ impl ReplicationContext<'_> {
     ) -> bool {
         match body {
             ReplicationMessage::Subscribe { .. } => true,
+            ReplicationMessage::CheckTombstones { .. } => from.keyspace == id.keyspace,
             ReplicationMessage::AntiEntropyOpen { .. }
             | ReplicationMessage::AntiEntropyHashes { .. }
             | ReplicationMessage::AntiEntropyCompareKeys { .. }

@@ -317,6 +317,9 @@ impl Applier<'_, '_, '_> {
             Op::RaiseLevel { level } => self.raise_feature_level(level.check_supported()?)?,
             Op::Backup(note) => self.apply_backup_note(note)?,
             Op::SetConflictPolicy(conflicts) => self.set_conflict_policy(*conflicts),
+            Op::RemoveStrandedTombstones { tombstones } => {
+                self.remove_stranded_tombstones(tombstones)?;
+            }
             Op::DropLwwLosers { keys } => self.drop_losers(keys)?,
             Op::MarkLwwLosers { keys } => self.start_loser_retention(keys)?,
             Op::MarkOpIdsLost { before_ms } => self.mark_op_ids_lost(*before_ms),

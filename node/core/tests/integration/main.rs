@@ -39,6 +39,7 @@ mod retried_results;
 mod single_replica;
 mod slow_copies;
 mod stale_disk;
+mod stranded_tombstones;
 mod switchover_reads;
 mod sync;
 mod three_zones;

@@ -307,6 +307,11 @@ fn small_records(records: &mut Records) {
         |losers| keys::ConflictKey::encode_record(HEADER, losers),
         |key, bytes| keys::ConflictKey::decode_record(key, bytes),
     );
+    records.bytes(
+        "DeleteConflict",
+        &keys::DeleteConflictKey::encode(SHARD, KEY),
+        &keys::DeleteConflictKey::encode_record(HEADER),
+    );
     records.record(
         "Tombstone",
         &keys::TombstoneKey::encode(SHARD, dot(1, 2)),

@@ -359,6 +359,12 @@ pub enum Op {
     /// Like [`Op::AntiEntropyJoinAt`], but does not record the op ids of the versions. It is for a group
     /// that serves no clients before it has fetched all op ids. Requires feature level `INITIAL_COPY`.
     AntiEntropyCopy(Box<AntiEntropyJoinAtOp>),
+    /// Removes tombstones that this shard has dropped from the zones that keep them beside a live
+    /// sibling. Requires feature level `TOMBSTONE_CHECK`.
+    RemoveStrandedTombstones {
+        /// The key and the dot of each tombstone.
+        tombstones: Vec<(Bytes, Dot)>,
+    },
 }
 
 /// A stage in fencing off the writes of a zone that is permanently lost.

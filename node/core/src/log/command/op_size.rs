@@ -30,17 +30,10 @@ impl Op {
                 snapshot,
                 operations,
                 ..
-            } => {
-                let bytes = |(id, record): &(Bytes, Bytes)| id.len() + record.len() + DOT_BYTES;
-                snapshot.len() * DOT_BYTES + operations.iter().map(bytes).sum::<usize>()
-            }
+            } => op_ids_bytes(snapshot, operations),
             Self::TrimOutbox { through } | Self::SetPromotionBase { base: through } => {
                 through.len() * DOT_BYTES
             }
-            Self::DropTombstones { keys } => keys
-                .iter()
-                .map(|(key, dots)| key.len() + (1 + dots.len()) * DOT_BYTES)
-                .sum(),
             Self::Transact(op) => op.part.encoded_bytes(),
             Self::Prepare(op) | Self::PrepareBranches(op, _) => op.part.encoded_bytes(),
             Self::Decide(op) => op.part.encoded_bytes() + op.others.len() * 3,
@@ -73,14 +66,25 @@ impl Op {
                 lease.encoded_bytes() + write.variable_bytes()
             }
             Self::RemoteLeaseEnded { lease } => lease.encoded_bytes(),
-            Self::Expire { keys } | Self::DropLwwLosers { keys } | Self::MarkLwwLosers { keys } => {
-                keys.iter()
-                    .map(|(key, dots)| key.len() + (1 + dots.len()) * DOT_BYTES)
-                    .sum()
-            }
+            Self::RemoveStrandedTombstones { tombstones } => tombstones
+                .iter()
+                .map(|(key, _)| key.len() + 2 * DOT_BYTES)
+                .sum(),
+            Self::DropTombstones { keys }
+            | Self::Expire { keys }
+            | Self::DropLwwLosers { keys }
+            | Self::MarkLwwLosers { keys } => keys
+                .iter()
+                .map(|(key, dots)| key.len() + (1 + dots.len()) * DOT_BYTES)
+                .sum(),
         };
         FIXED_BYTES + variable
     }
+}
+
+fn op_ids_bytes(snapshot: &VersionVector, operations: &[(Bytes, Bytes)]) -> usize {
+    let bytes = |(id, record): &(Bytes, Bytes)| id.len() + record.len() + DOT_BYTES;
+    snapshot.len() * DOT_BYTES + operations.iter().map(bytes).sum::<usize>()
 }
 
 /// Bytes that size estimates allow for all fixed-size fields of a log operation or a replicated

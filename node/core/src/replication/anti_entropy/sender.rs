@@ -140,6 +140,7 @@ impl EffectSender {
             }),
             ReplicationMessage::Subscribe { .. }
             | ReplicationMessage::Effects { .. }
+            | ReplicationMessage::CheckTombstones { .. }
             | ReplicationMessage::NeedsAntiEntropy
             | ReplicationMessage::AntiEntropyOpIds { .. }
             | ReplicationMessage::AntiEntropyOpened { .. }

@@ -27,7 +27,7 @@ use crate::catalog::feature_level::FeatureLevel;
 use crate::config::BugSwitch;
 use crate::error::Error;
 use crate::limits::LOSER_SCAN_KEYS_MAX;
-use crate::shard::applier::Applier;
+use crate::shard::applier::{Applier, LoadedKey};
 use crate::shard::records::versions;
 use crate::store::keys::{ConflictKey, LwwLosers, ShardPrefix, successor};
 use crate::store::meta::ShardMeta;
@@ -230,6 +230,16 @@ impl Applier<'_, '_, '_> {
         if replaced.is_empty() || !self.meta.conflict_policy.is_lww() {
             return Ok(());
         }
+        self.remove_versions(key, replaced, state)
+    }
+
+    /// Removes the versions that `replaced` covers in all zones, with a write that has no content.
+    pub(super) fn remove_versions(
+        &mut self,
+        key: &Bytes,
+        replaced: CausalContext,
+        state: LoadedKey,
+    ) -> Result<(), Error> {
         let effect = Effect {
             key: key.clone(),
             content: Content::Nothing,

@@ -6,6 +6,7 @@
 //! * `expiry` turns versions whose TTL has passed into tombstones, and `counter_ttl` has the
 //!   additional rules for counters.
 //! * `tombstone_gc` drops tombstones that no zone needs any more.
+//! * `stranded_tombstones` removes those that only some zones could drop.
 //! * `lww_losers` drops last-writer-wins losers after their retention time.
 //! * `deletion_log` records the dropped keys for incremental backups.
 //! * `index_watermarks` lets scans skip the deleted entries at the start of an index.
@@ -15,4 +16,5 @@ mod deletion_log;
 pub mod expiry;
 pub(super) mod index_watermarks;
 pub mod lww_losers;
+pub(crate) mod stranded_tombstones;
 pub mod tombstone_gc;

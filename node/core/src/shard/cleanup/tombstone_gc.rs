@@ -12,6 +12,7 @@
 //! Later writes are safe. If the key has no live sibling in the writer's zone, the write replaces
 //! the tombstones received there, regardless of its context. If the key does have a live sibling
 //! there, that sibling has arrived here, and the write that replaced it here has arrived there.
+//! `stranded_tombstones` covers a writer that has since lost the tombstones, or is new.
 //!
 //! Expired versions are the exception, because expiries are not replicated. One zone may still have
 //! a version live, together with older tombstones that another zone would drop along with the
@@ -78,7 +79,7 @@ impl Applier<'_, '_, '_> {
         Ok(())
     }
 
-    fn can_write_key(&self, key: &[u8]) -> bool {
+    pub(super) fn can_write_key(&self, key: &[u8]) -> bool {
         !self.meta.is_sealed() && self.meta.quarantined.is_none() && !self.is_locked(key)
     }
 }
@@ -244,6 +245,11 @@ pub struct StabilityTracker {
 }
 
 impl StabilityTracker {
+    /// Returns the writes that were stable at the last observation.
+    pub(crate) fn stable(&self) -> &VersionVector {
+        &self.stable.received
+    }
+
     /// Takes in the peers' latest reports, and returns the writes and the expiry time that are now
     /// stable, so that tombstones within them may be dropped.
     ///

@@ -3,6 +3,7 @@
 //!
 //! Invariant: an index entry exists exactly when its key's record requires it. To ensure this,
 //! every change to a record goes through [`Applier::load_key`] and [`Applier::store_key_state`].
+//! A delete conflict from before feature level `TOMBSTONE_CHECK` has no entry.
 
 use std::ops::ControlFlow;
 
@@ -13,11 +14,12 @@ use meridian_storage::{PartialRecord, Read};
 
 use super::damaged_values::DamagedValues;
 use super::live_bytes;
+use crate::catalog::feature_level::FeatureLevel;
 use crate::error::Error;
 use crate::shard::applier::{Applier, LoadedKey};
 use crate::store::keys::{
-    ConflictKey, ExpiryKey, LwwLosers, RecordKind, ShardPrefix, SubkeySummary, TombstoneKey,
-    VersionKey,
+    ConflictKey, DeleteConflictKey, ExpiryKey, LwwLosers, RecordKind, ShardPrefix, SubkeySummary,
+    TombstoneKey, VersionKey,
 };
 use crate::store::record::RecordHeader;
 
@@ -137,6 +139,8 @@ pub(in crate::shard) struct IndexContribution {
     /// only if they have the same op id, at every feature level. Readers of the index must
     /// therefore skip keys whose siblings have equal content.
     is_conflict: bool,
+    /// Whether the set has both a tombstone and a live sibling.
+    is_delete_conflict: bool,
     /// The dots of all siblings if all of them are tombstones, and otherwise empty.
     tombstones: Vec<Dot>,
     /// The times at which the key is listed in the expiry index, sorted and without duplicates.
@@ -162,6 +166,7 @@ impl IndexContribution {
             is_conflict: is_key
                 && is_live
                 && (is_map || set.is_conflict_by(SiblingDedup::Operation)),
+            is_delete_conflict: is_live && !set.siblings().iter().all(Sibling::is_live),
             tombstones,
             expiries: expiry_times(set, subkeys.is_some_and(|subkeys| subkeys.is_recounting)),
         }
@@ -371,6 +376,17 @@ impl Applier<'_, '_, '_> {
             if after.is_conflict {
                 let record = ConflictKey::encode_record(self.header, &LwwLosers::new());
                 self.work.put(store_key, record);
+            } else {
+                self.work.delete(store_key);
+            }
+        }
+        if before.is_delete_conflict != after.is_delete_conflict
+            && self.meta.feature_level >= FeatureLevel::TOMBSTONE_CHECK
+        {
+            let store_key = DeleteConflictKey::encode(self.prefix, key);
+            if after.is_delete_conflict {
+                self.work
+                    .put(store_key, DeleteConflictKey::encode_record(self.header));
             } else {
                 self.work.delete(store_key);
             }

@@ -158,3 +158,19 @@ fn stability_tracker_restarts_when_a_peer_changes_its_incarnation() {
     assert_eq!((stable(3, 6), stable(3, 6)), (0, 6));
     assert_eq!(stable(3, 2), 0);
 }
+
+#[test]
+fn version_that_is_stored_or_not_received_is_not_removed_as_stranded() {
+    let (mut a, mut b) = (TestZone::new(1), TestZone::new(2));
+    let (live, _) = a.put("k", "1");
+    let (stored, _) = b.delete("k");
+    a.pull_all(&b);
+    let (not_received, _) = b.delete("k");
+    let before = (a.sibling_set("k"), a.received().clone());
+
+    let tombstones = [live, stored, not_received]
+        .map(|dot| (bytes("k"), dot))
+        .into();
+    a.apply(vec![Op::RemoveStrandedTombstones { tombstones }]);
+    assert_eq!((a.sibling_set("k"), a.received().clone()), before);
+}

@@ -17,6 +17,7 @@ mod catalog;
 mod collection_state;
 mod commit_decision;
 mod conflict;
+mod delete_conflict;
 mod deletion_log;
 mod expiry;
 mod lease;
@@ -49,6 +50,7 @@ pub use catalog::CatalogKey;
 pub use collection_state::CollectionState;
 pub use commit_decision::DecisionKey;
 pub use conflict::{ConflictKey, LwwLosers};
+pub use delete_conflict::DeleteConflictKey;
 pub use deletion_log::DeletionLogKey;
 pub use expiry::ExpiryKey;
 pub use lease::{LeaseKey, LeasedKey};
@@ -150,6 +152,8 @@ pub enum RecordKind {
     /// The latest writes of multi-shard transactions. Suffix: the incarnation, and then a slot for all but
     /// the log's head.
     TransactionLog = 0x1c,
+    /// Marks a key or subkey that has both a tombstone and a live sibling. Suffix: its name.
+    DeleteConflict = 0x1d,
     /// A mirror's record of a key in one generation. Suffix: the escaped user key, then the bitwise
     /// inverted generation.
     MirrorVersion = 0x20,
@@ -176,7 +180,7 @@ pub enum RecordKind {
 
 impl RecordKind {
     /// All kinds, in ascending order of their numbers.
-    pub const ALL: [Self; 35] = [
+    pub const ALL: [Self; 36] = [
         Self::Version,
         Self::Conflict,
         Self::Tombstone,
@@ -203,6 +207,7 @@ impl RecordKind {
         Self::MemberIndex,
         Self::TrimmedWrites,
         Self::TransactionLog,
+        Self::DeleteConflict,
         Self::MirrorVersion,
         Self::MirrorShard,
         Self::MirrorPointer,
@@ -311,7 +316,7 @@ pub fn successor(key: &[u8]) -> Vec<u8> {
 }
 
 /// The kinds that make up the state of a shard and are included in its Raft snapshot.
-const SHARD_STATE: [RecordKind; 18] = [
+const SHARD_STATE: [RecordKind; 19] = [
     RecordKind::Version,
     RecordKind::Conflict,
     RecordKind::RecoveredWrite,
@@ -328,6 +333,7 @@ const SHARD_STATE: [RecordKind; 18] = [
     RecordKind::MemberIndex,
     RecordKind::TrimmedWrites,
     RecordKind::TransactionLog,
+    RecordKind::DeleteConflict,
     RecordKind::Outbox,
     RecordKind::Change,
 ];

@@ -323,7 +323,11 @@ impl SimulatedZones {
     }
 
     pub(crate) fn assert_equal_digests(&self) {
-        for shard in (0..self.script.shards).map(ShardId) {
+        assert!(self.has_equal_digests());
+    }
+
+    pub(crate) fn has_equal_digests(&self) -> bool {
+        (0..self.script.shards).map(ShardId).all(|shard| {
             let query = Query::Digest { shard };
             let digest = |node: usize| {
                 let engine = &*self.nodes[node].engine;
@@ -335,8 +339,8 @@ impl SimulatedZones {
                 )
                 .unwrap()
             };
-            assert!((1..ZONES).all(|node| digest(node) == digest(0)));
-        }
+            (1..ZONES).all(|node| digest(node) == digest(0))
+        })
     }
 
     pub(crate) fn incarnation(&self, zone: usize) -> meridian_causal::Incarnation {
