@@ -107,6 +107,29 @@ async fn node_reports_a_missing_keyspace_only_while_it_reaches_its_zone() {
                 .ok_or(error)
         };
         eventually(is_rejected).await.unwrap();
+
+        let (mut admin, name) = (cluster.admin(0).await, || "nowhere".to_owned());
+        let show = admin::KeyspaceShowRequest { name: name() };
+        let mirror = admin::MirrorRequest {
+            keyspace: name(),
+            now: false,
+        };
+        let returned = admin::ReturnedRequest {
+            keyspace: name(),
+            ..Default::default()
+        };
+        let lag = admin::LagRequest { keyspace: name() };
+        let digest = admin::DigestRequest { keyspace: name() };
+        let errors = [
+            admin.keyspace_show(show).await.unwrap_err(),
+            admin.mirror(mirror).await.unwrap_err(),
+            admin.returned(returned).await.unwrap_err(),
+            admin.lag(lag).await.unwrap_err(),
+            admin.digest(digest).await.unwrap_err(),
+        ];
+        for error in errors {
+            assert_eq!(error_parts(&error), no_effect(code, reason));
+        }
     }
 
     let mut cluster = Cluster::start(&[3], &[]);

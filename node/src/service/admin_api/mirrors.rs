@@ -12,6 +12,7 @@ use crate::convert::ApiError;
 use crate::core_client::CoreCall;
 use crate::cores::RequestKind;
 use crate::service::AdminService;
+use crate::service::keyspace_lookup::find_keyspace;
 
 impl AdminService {
     pub(super) async fn mirror_status(
@@ -20,10 +21,7 @@ impl AdminService {
         (authorized, timeout): AdminCtx,
     ) -> Result<pb::MirrorResponse, ApiError> {
         let catalog = self.calls.shared.catalog();
-        let keyspace = catalog
-            .keyspace_named(&request.keyspace)
-            .ok_or_else(|| ApiError::keyspace_not_found(&request.keyspace))?
-            .id;
+        let keyspace = find_keyspace(&self.calls.shared, &catalog, &request.keyspace)?.id;
         let call = CoreCall {
             kind: RequestKind::Admin,
             keyspace,

@@ -55,6 +55,7 @@ use crate::convert::keyspace_policy::{self, keyspace_to_wire, keyspaces_to_wire}
 use crate::convert::keyspace_settings::settings_from_wire;
 use crate::convert::request_scope::take_hash_tags_suffix;
 use crate::limits::PAGE_BYTES_MAX;
+use crate::service::keyspace_lookup::{find_keyspace, lookup_error};
 pub(crate) use catalog_change::control_call;
 use catalog_change::{FailedChange, Resend};
 
@@ -247,7 +248,9 @@ impl AdminService {
         keyspace: &str,
     ) -> Result<AdminCtx, Status> {
         let catalog = self.calls.shared.catalog();
-        let authorized = permissions_of(request).authorize_keyspace(&catalog, permission, keyspace);
+        let authorized = permissions_of(request)
+            .authorize_keyspace(&catalog, permission, keyspace)
+            .map_err(|error| lookup_error(&self.calls.shared, keyspace, error));
         Ok((
             authorized.map_err(to_status)?,
             call_timeout(request.metadata()),
@@ -405,9 +408,7 @@ impl Admin for AdminService {
     ) -> Result<Response<pb::KeyspaceShowResponse>, Status> {
         let name = request.into_inner().name;
         let catalog = self.calls.shared.catalog();
-        let keyspace = catalog
-            .keyspace_named(&name)
-            .ok_or_else(|| to_status(ApiError::keyspace_not_found(&name)))?;
+        let keyspace = find_keyspace(&self.calls.shared, &catalog, &name).map_err(to_status)?;
         Ok(Response::new(pb::KeyspaceShowResponse {
             keyspace: Some(keyspace_to_wire(&catalog, keyspace)),
         }))

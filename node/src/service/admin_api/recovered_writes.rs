@@ -16,6 +16,7 @@ use crate::core_client::CoreCall;
 use crate::cores::RequestKind;
 use crate::limits::PAGE_BYTES_MAX;
 use crate::service::AdminService;
+use crate::service::keyspace_lookup::find_keyspace;
 use crate::service::size_limit::{ENVELOPE_BYTES, PageBudget};
 
 impl AdminService {
@@ -25,9 +26,7 @@ impl AdminService {
         (authorized, timeout): AdminCtx,
     ) -> Result<pb::ReturnedResponse, ApiError> {
         let catalog = self.calls.shared.catalog();
-        let keyspace = catalog
-            .keyspace_named(&request.keyspace)
-            .ok_or_else(|| ApiError::keyspace_not_found(&request.keyspace))?;
+        let keyspace = find_keyspace(&self.calls.shared, &catalog, &request.keyspace)?;
         let shard = u16::try_from(request.shard).map(ShardId);
         let shard = shard.ok().filter(|shard| shard.0 < keyspace.shards);
         let Some(shard) = shard else {

@@ -18,6 +18,7 @@ use crate::core_client::CoreCall;
 use crate::cores::RequestKind;
 use crate::limits::PAGE_BYTES_MAX;
 use crate::service::AdminService;
+use crate::service::keyspace_lookup::find_keyspace;
 
 /// The timeout for one round of pages.
 const ROUND_TIME_MAX: Duration = Duration::from_secs(3);
@@ -32,9 +33,7 @@ impl AdminService {
         (authorized, timeout): AdminCtx,
     ) -> Result<TornReport, ApiError> {
         let catalog = self.calls.shared.catalog();
-        let keyspace = catalog
-            .keyspace_named(name)
-            .ok_or_else(|| ApiError::keyspace_not_found(name))?;
+        let keyspace = find_keyspace(&self.calls.shared, &catalog, name)?;
         let mut search = TornSearch::new(&catalog, keyspace, self.calls.shared.clock.now().wall_ms);
         let call = |query: LogQuery| CoreCall {
             kind: RequestKind::Admin,

@@ -20,6 +20,7 @@ use crate::convert::ApiError;
 use crate::limits::{SLOW_REQUESTS_MAX, TOP_ROWS_MAX, USAGE_REPORT_TIMEOUT};
 use crate::links::PeerRpcClient;
 use crate::service::AdminService;
+use crate::service::keyspace_lookup::find_keyspace;
 use crate::usage::{Viewer, sizes, top};
 
 const TOP_ROWS_DEFAULT: usize = 10;
@@ -36,8 +37,8 @@ impl AdminService {
     /// Returns the reader of a report on `keyspace`, which is empty for all keyspaces.
     fn viewer<T>(&self, request: &Request<T>, keyspace: &str) -> Result<Viewer, Status> {
         let catalog = self.calls.shared.catalog();
-        if !keyspace.is_empty() && catalog.keyspace_named(keyspace).is_none() {
-            return Err(to_status(ApiError::keyspace_not_found(keyspace)));
+        if !keyspace.is_empty() {
+            find_keyspace(&self.calls.shared, &catalog, keyspace).map_err(to_status)?;
         }
         let principal = request.extensions().get::<Principal>();
         Ok(Viewer::new(

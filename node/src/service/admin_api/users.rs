@@ -22,6 +22,7 @@ use crate::access_rules::AccessRules;
 use crate::connections::RemoteInfo;
 use crate::convert::{ApiError, users as convert};
 use crate::service::AdminService;
+use crate::service::keyspace_lookup::lookup_error;
 
 /// Time reserved from a call's deadline for sending the response after a change is committed.
 const RESPONSE_MARGIN: Duration = Duration::from_millis(500);
@@ -270,8 +271,12 @@ impl UsersService for AdminService {
     async fn check(&self, request: Request<pb::CheckRequest>) -> RpcResult<pb::CheckResponse> {
         authorize_operator(&request)?;
         let catalog = self.calls.shared.catalog();
-        let checked = convert::check_access(&self.user_directory, &catalog, request.into_inner());
-        checked.map(Response::new).map_err(to_status)
+        let request = request.into_inner();
+        let scope = request.on.clone().unwrap_or_default();
+
+        convert::check_access(&self.user_directory, &catalog, request)
+            .map(Response::new)
+            .map_err(|error| to_status(lookup_error(&self.calls.shared, &scope.keyspace, error)))
     }
 
     async fn list(&self, request: Request<pb::UserListRequest>) -> RpcResult<pb::UserListResponse> {

@@ -18,6 +18,7 @@ use meridian_core::ids::{KeyspaceId, ShardId};
 
 use super::AdminService;
 use super::admin_api::AdminCtx;
+use super::keyspace_lookup::lookup_error;
 use crate::access::Authorized;
 use crate::convert::ApiError;
 use crate::health::Rejected;
@@ -89,7 +90,8 @@ impl AdminService {
         let rows: Vec<Result<Option<Vec<T>>, ApiError>> = measured.collect().await;
         let rows: Vec<Option<Vec<T>>> = rows.into_iter().collect::<Result<_, _>>()?;
         if !name.is_empty() && rows.iter().all(Option::is_none) {
-            return Err(ApiError::keyspace_not_found(name));
+            let error = ApiError::keyspace_not_found(name);
+            return Err(lookup_error(&self.calls.shared, name, error));
         }
         Ok(rows.into_iter().flatten().flatten().collect())
     }
