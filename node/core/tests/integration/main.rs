@@ -17,6 +17,7 @@ mod catch_up;
 mod cluster_clock;
 mod copy_pauses;
 mod cores;
+mod delete_convergence;
 mod disk_full;
 mod disk_loss;
 mod expiry;

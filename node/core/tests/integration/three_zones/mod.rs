@@ -303,12 +303,12 @@ impl SimulatedZones {
     /// order.
     pub(crate) fn converged_values(&self, key: &str) -> Vec<String> {
         let first = self.siblings(0, key);
-        for node in 1..ZONES {
+        for zone in 1..ZONES {
             assert_eq!(
-                self.siblings(node, key),
+                self.siblings(zone * self.script.per_zone, key),
                 first,
                 "{key} in zone {}",
-                node + 1
+                zone + 1
             );
         }
         let mut values: Vec<String> = first
@@ -339,7 +339,7 @@ impl SimulatedZones {
                 )
                 .unwrap()
             };
-            (1..ZONES).all(|node| digest(node) == digest(0))
+            (1..ZONES).all(|zone| digest(zone * self.script.per_zone) == digest(0))
         })
     }
 
