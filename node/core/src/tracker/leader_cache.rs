@@ -127,7 +127,7 @@ impl NodeContext {
 
 /// Returns whether `error` shows that the responding node does not lead the requested group,
 /// without naming another leader.
-pub(super) const fn implies_not_leader(error: &Error) -> bool {
+pub(crate) const fn implies_not_leader(error: &Error) -> bool {
     matches!(
         error,
         Error::NotLeader { leader: None }

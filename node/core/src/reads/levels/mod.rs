@@ -166,14 +166,15 @@ impl Core {
         self.dispatch(waiter.routed_to(group), Request::from(read));
     }
 
-    /// Runs the periodic work of the read levels: measures the replicas' staleness, times out
-    /// multi-zone reads, serves waiting reads and throttles writes by replication lag.
+    /// Runs the periodic work of the read levels: measures the replicas' staleness, retries or
+    /// times out multi-zone reads, serves waiting reads and throttles writes by replication lag.
     pub(crate) fn tick_read_levels(&mut self, awake: &[GroupId]) {
         for replica in self.groups.values_mut() {
             replica.waiting_reads.remove_finished(&self.tracker);
         }
         self.send_due_staleness_probes(awake);
-        self.zone_reads.expire(&self.node, &mut self.tracker);
+        let calls = self.zone_reads.tick(&self.node, &mut self.tracker);
+        self.send_all_internal(calls);
         for group in self.groups_with_waiting_reads() {
             self.serve_waiting_reads(group);
         }

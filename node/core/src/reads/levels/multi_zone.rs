@@ -31,11 +31,12 @@ use crate::error::Error;
 use crate::ids::{GroupId, NodeId};
 use crate::limits::ZONE_READS_MAX;
 use crate::node_context::NodeContext;
+use crate::tracker::leader_cache::implies_not_leader;
 use crate::tracker::wait_reason::{InternalWait, ZoneReadCall, ZoneReadTarget};
 use crate::tracker::{CallTarget, InternalCall, RequestTracker, RoutedRequest};
 
-/// Maximum number of requests to one zone for one read. A request is repeated each time that it
-/// reaches a node that is not the leader.
+/// Maximum number of requests to one zone for one read within a tick. A request is repeated
+/// immediately if it reaches a node that names another leader.
 const ATTEMPTS_MAX: u32 = 3;
 
 /// The `zones(n)` reads that are in progress on this core.
@@ -57,6 +58,10 @@ struct MultiZoneRead {
     single_log: bool,
     /// The number of calls that may still return a response.
     outstanding: usize,
+    /// Those of the outstanding calls that found no leader, and are repeated at the next tick.
+    leaderless: Vec<ZoneReadCall>,
+    /// Whether a call to the leader in this node's zone is outstanding.
+    awaits_own_leader: bool,
     responses: ZoneResponses,
     /// In the second round, the responses of the first, which disagree on a map.
     map_responses: Option<ZoneResponses>,
@@ -168,20 +173,27 @@ impl MultiZoneReads {
             required: usize::from(count),
             single_log,
             outstanding: 0,
+            leaderless: Vec::new(),
+            awaits_own_leader: false,
             responses: ZoneResponses::new(),
             map_responses: None,
         };
-        Ok(self.start_round(pending, targets))
+        Ok(self.start_round(node, pending, targets))
     }
 
     /// Registers a read under a new id, so that late responses of an earlier round are ignored.
     fn start_round(
         &mut self,
+        node: &NodeContext,
         mut pending: MultiZoneRead,
         targets: Vec<(ZoneId, ZoneReadTarget)>,
     ) -> Vec<InternalCall> {
         self.next_id = self.next_id.saturating_add(1);
         pending.outstanding = targets.len();
+        pending.leaderless.clear();
+        pending.awaits_own_leader = targets.iter().any(|(zone, target)| {
+            *zone == node.zone() && matches!(target, ZoneReadTarget::Leader(_))
+        });
         let calls = targets.into_iter().map(|(zone, targets)| {
             pending.build_call(ZoneReadCall {
                 id: self.next_id,
@@ -208,7 +220,7 @@ impl MultiZoneReads {
         pending.read.query = Query::Get { key: expiry.name() };
         pending.map_responses = Some(std::mem::take(&mut pending.responses));
         let targets = node.async_zone_targets(pending.group);
-        self.start_round(pending, targets)
+        self.start_round(node, pending, targets)
     }
 
     /// Handles one zone's response or failure, and completes the read if possible. Returns further
@@ -221,6 +233,7 @@ impl MultiZoneReads {
         result: Result<Response, Error>,
     ) -> Vec<InternalCall> {
         let names_leader = matches!(result, Err(Error::NotLeader { leader: Some(_) }));
+        let is_leaderless = result.as_ref().is_err_and(finds_no_leader);
         let targets_leader = matches!(call.target, ZoneReadTarget::Leader(_));
         let Some(pending) = self.reads.get_mut(&call.id) else {
             return Vec::new();
@@ -232,7 +245,16 @@ impl MultiZoneReads {
                 ..call
             })];
         }
+        if targets_leader && is_leaderless {
+            pending.leaderless.push(ZoneReadCall {
+                attempts: 1,
+                ..call
+            });
+            return Vec::new();
+        }
+
         pending.outstanding = pending.outstanding.saturating_sub(1);
+        pending.awaits_own_leader &= call.zone != node.zone();
         if let Some(state) = result.ok().and_then(extract_key_state) {
             let earlier = pending.responses.get(&call.zone);
             if earlier.is_none_or(|earlier| earlier.rank < state.rank) {
@@ -268,6 +290,9 @@ impl MultiZoneReads {
                 behind_ms: None,
                 node: None,
             })
+        } else if pending.awaits_own_leader {
+            // This node may be the one that is partitioned, so the client should try another.
+            Err(Error::NoQuorum)
         } else {
             Err(Error::ZonesShort {
                 zones: pending.responses.into_keys().collect(),
@@ -277,14 +302,26 @@ impl MultiZoneReads {
         tracker.respond(pending.origin, result);
     }
 
-    /// Completes the reads whose deadline has passed, using the responses received so far.
-    pub(super) fn expire(&mut self, node: &NodeContext, tracker: &mut RequestTracker) {
+    /// Completes the reads whose deadline has passed, using the responses received so far. Returns
+    /// the calls that the other reads repeat, because an election may have ended.
+    pub(super) fn tick(
+        &mut self,
+        node: &NodeContext,
+        tracker: &mut RequestTracker,
+    ) -> Vec<InternalCall> {
         let late = self.reads.iter();
         let late = late.filter(|(_, pending)| pending.deadline_ns <= node.now.mono_ns);
         let late: Vec<u64> = late.map(|(id, _)| *id).collect();
         for id in late {
             self.finish(node, &mut *tracker, id);
         }
+
+        let mut calls = Vec::new();
+        for pending in self.reads.values_mut() {
+            let leaderless = std::mem::take(&mut pending.leaderless);
+            calls.extend(leaderless.into_iter().map(|call| pending.build_call(call)));
+        }
+        calls
     }
 }
 
@@ -369,6 +406,15 @@ impl NodeContext {
         });
         home.into_iter().chain(mirrors).collect()
     }
+}
+
+/// Returns whether a call that failed with `error` did not reach a leader.
+const fn finds_no_leader(error: &Error) -> bool {
+    implies_not_leader(error)
+        || matches!(
+            error,
+            Error::NotLeader { .. } | Error::DeadlineExceeded { .. }
+        )
 }
 
 /// Extracts the state of the key from a zone's response.
