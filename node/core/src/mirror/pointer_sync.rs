@@ -250,18 +250,26 @@ impl Mirrors {
         keyspace: KeyspaceId,
     ) -> Result<Option<ServedGeneration>, Error> {
         let pointer = node.load_mirror_pointer(keyspace)?;
-        let is_starting = self
-            .loaded_at
-            .is_none_or(|loaded| node.now.mono_ns < loaded.after_ms(STARTUP_SYNC_MS));
-        if let Some(stored) = pointer.as_ref().filter(|_| is_starting) {
+        if let Some(stored) = pointer
+            .as_ref()
+            .filter(|_| self.is_in_startup_sync(node, keyspace))
+        {
             let zone = self.coordinators.get(&keyspace);
             let newest = zone.and_then(|zone| zone.peers.newest_generation);
-            let may_be_outdated = newest.is_none_or(|newest| stored.generation < newest);
-            if may_be_outdated && node.has_mirror_standbys(keyspace) {
+            if newest.is_none_or(|newest| stored.generation < newest) {
                 return Err(Error::NotAdmitted);
             }
         }
         Ok(pointer)
+    }
+
+    /// Returns whether this core has just started, and may yet receive the pointer and its age from
+    /// another node.
+    pub(super) fn is_in_startup_sync(&self, node: &NodeContext, keyspace: KeyspaceId) -> bool {
+        let is_starting = self
+            .loaded_at
+            .is_none_or(|loaded| node.now.mono_ns < loaded.after_ms(STARTUP_SYNC_MS));
+        is_starting && node.has_mirror_standbys(keyspace)
     }
 
     /// Returns an upper bound on the age of the mirrored cut with the timestamp `cut_ms`, or `None`

@@ -254,6 +254,15 @@ impl Mirrors {
             let pointer = self.pointer_for_read(node, read.keyspace)?;
             let cut_ms = pointer.as_ref().map(|pointer| pointer.cut.time_ms);
             let age_ms = cut_ms.and_then(|cut_ms| self.age_ms(node, read.keyspace, cut_ms));
+            let lacks_age = pointer.is_some() && age_ms.is_none();
+            if lacks_age
+                && matches!(read.level, ReadLevel::Bounded { .. })
+                && self.is_in_startup_sync(node, read.keyspace)
+            {
+                // Clients do not retry `STALE`, although the other nodes can serve the read.
+                return Err(Error::NotAdmitted);
+            }
+
             check_staleness(read.level, age_ms)?;
             pointer.map_or(0, |pointer| pointer.generation)
         };

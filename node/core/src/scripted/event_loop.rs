@@ -231,14 +231,13 @@ impl<S: Script> ScriptedCluster<S> {
         }
         self.script.on_outputs(self.now_ms, node, &out);
 
-        if let Some(catalog) = out.catalog.filter(|_| index == 0) {
+        let shared = [
+            out.catalog.map(Input::Catalog),
+            out.store_validity.map(Input::StoreValidity),
+        ];
+        for input in shared.into_iter().flatten().filter(|_| index == 0) {
             for other in 1..self.nodes[node].core_count() {
-                self.drive(
-                    node,
-                    other,
-                    vec![Input::Catalog(Arc::clone(&catalog))],
-                    usize::MAX,
-                );
+                self.drive(node, other, vec![input.clone()], usize::MAX);
             }
         }
     }

@@ -33,6 +33,7 @@ mod partial_partition;
 mod promotion;
 mod promotion_races;
 mod quarantine;
+mod reads_in_failover;
 mod replication_batching;
 mod restore;
 mod retirement;
