@@ -82,6 +82,13 @@ impl NodeContext {
         self.routes.down.contains(&node)
     }
 
+    /// Returns whether this node's zone has other nodes, and no message reaches any of them.
+    pub(crate) fn is_cut_off_from_zone(&self) -> bool {
+        let nodes = self.catalog.joined_nodes(self.zone());
+        let mut others = nodes.filter(|node| *node != self.config.node).peekable();
+        others.peek().is_some() && others.all(|node| self.is_down(node))
+    }
+
     /// Records whether the condition that `node` has reported is a shortage of disk space.
     pub(crate) fn record_disk_condition(&mut self, node: NodeId, condition: NodeCondition) {
         if condition.is_short_of_space() {

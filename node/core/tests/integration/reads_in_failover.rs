@@ -19,15 +19,27 @@ fn cluster(shards: u16, policy: Policy) -> SimulatedZones {
     world
 }
 
-/// Returns a cluster whose nodes have two cores after a restart.
-fn mirrored_cluster() -> SimulatedZones {
-    let policy = Policy {
+fn snapshot_policy() -> Policy {
+    Policy {
         mode: Mode::Snapshot,
         home: Some(ZoneId(1)),
         interval_ms: 1_000,
         ..Policy::default()
+    }
+}
+
+/// Returns the policies in which all zones follow one log.
+fn policies_of_one_log() -> impl Iterator<Item = Policy> {
+    let sync = Policy {
+        mode: Mode::Sync,
+        ..Policy::default()
     };
-    let mut world = cluster(4, policy);
+    [sync, snapshot_policy()].into_iter()
+}
+
+/// Returns a cluster whose nodes have two cores after a restart.
+fn mirrored_cluster() -> SimulatedZones {
+    let mut world = cluster(4, snapshot_policy());
     world.script.core_count = 2;
     world
 }
@@ -81,6 +93,41 @@ fn partitioned_node_lets_the_client_retry_a_read_of_zones_on_another() {
 
         let level = ReadLevel::Zones { count: 1 };
         assert_eq!(get(&mut world, 1, 0, level), Err(Error::NoQuorum));
+    }
+}
+
+#[test]
+fn partitioned_node_lets_the_client_retry_a_read_of_zones_in_every_mode() {
+    for (policy, node) in
+        policies_of_one_log().flat_map(|policy| [3, 4, 5].map(|node| (policy.clone(), node)))
+    {
+        let mut world = cluster(1, policy.clone());
+        world.run(4_000);
+        world.isolate(node);
+        world.run(8_000);
+
+        let level = ReadLevel::Zones { count: 2 };
+        let response = get(&mut world, node, 0, level);
+        assert_eq!(response, Err(Error::NoQuorum), "{policy:?}, node {node}");
+        let neighbor = if node == 3 { 4 } else { 3 };
+        let response = get(&mut world, neighbor, 0, level);
+        assert!(response.is_ok(), "{policy:?}, node {node}: {response:?}");
+    }
+}
+
+#[test]
+fn zone_that_reaches_no_other_reports_too_few_zones_on_every_node() {
+    for policy in policies_of_one_log() {
+        let mut world = cluster(1, policy.clone());
+        world.run(4_000);
+        (0..3).chain(6..9).for_each(|node| world.stop(node));
+        world.run(8_000);
+
+        for node in 3..6 {
+            let response = get(&mut world, node, 0, ReadLevel::Zones { count: 2 });
+            let is_short = matches!(response, Err(Error::ZonesShort { .. }));
+            assert!(is_short, "{policy:?}, node {node}: {response:?}");
+        }
     }
 }
 

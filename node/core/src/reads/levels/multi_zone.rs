@@ -290,7 +290,7 @@ impl MultiZoneReads {
                 behind_ms: None,
                 node: None,
             })
-        } else if pending.awaits_own_leader {
+        } else if pending.awaits_own_leader || node.is_cut_off_from_zone() {
             // This node may be the one that is partitioned, so the client should try another.
             Err(Error::NoQuorum)
         } else {
