@@ -151,17 +151,35 @@ impl CoreClient {
         keyspace: &Keyspace,
         timeout: Duration,
     ) -> Result<Option<MirrorReadInfo>, Error> {
+        self.generation_for_level(keyspace, ReadLevel::Eventual, timeout)
+            .await
+    }
+
+    /// Like [`Self::visible_generation`], but fails if `level` has a staleness bound that the mirror
+    /// is not known to meet.
+    pub(crate) async fn generation_for_level(
+        &self,
+        keyspace: &Keyspace,
+        level: ReadLevel,
+        timeout: Duration,
+    ) -> Result<Option<MirrorReadInfo>, Error> {
         if keyspace.policy.mode != Mode::Snapshot || keyspace.policy.home == Some(self.shared.zone)
         {
             return Ok(None);
         }
+
+        let request = if let ReadLevel::Bounded { max_age_ms } = level {
+            MirrorRequest::CurrentGenerationWithin { max_age_ms }
+        } else {
+            MirrorRequest::CurrentGeneration
+        };
         let call = CoreCall {
             kind: RequestKind::Admin,
             keyspace: keyspace.id,
             shard: ShardId(0),
             request: ShardRequest::Mirrors {
                 keyspace: keyspace.id,
-                request: MirrorRequest::CurrentGeneration,
+                request,
             }
             .into(),
             authorized: Authorized::internal(),

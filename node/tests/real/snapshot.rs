@@ -194,6 +194,42 @@ async fn mirror_serves_the_last_cut_and_rejects_requests_that_need_the_home_zone
     cluster.expect_no_panic();
 }
 
+/// Returns the reason for which a scan of the mirror with this staleness bound fails, if it does.
+async fn bounded_scan_error(cluster: &Cluster, max_age_ms: u64) -> Option<String> {
+    let scan = kv::Scan {
+        level: Some(level(kv::read_level::Kind::Bounded, max_age_ms)),
+        ..kv::Scan::default()
+    };
+    let request = kv::ScanRequest {
+        keyspace: KEYSPACE.into(),
+        scan: Some(scan),
+    };
+    let result = cluster.kv(MIRROR).await.scan(request).await;
+    result.err().map(|status| error_info(&status).0)
+}
+
+#[tokio::test]
+async fn bounded_scan_of_a_mirror_succeeds_only_if_its_measured_age_is_within_the_bound() {
+    let mut cluster = Cluster::start(&[1, 1, 1], &[]);
+    create(&cluster, NEVER_MS).await;
+    put_at_home(&cluster, "k", "1").await;
+    mirror_now(&cluster).await;
+    assert_eq!(bounded_scan_error(&cluster, NEVER_MS).await, None);
+    assert_eq!(bounded_scan_error(&cluster, 0).await.unwrap(), "STALE");
+
+    // After the restart, only a comparison of wall clocks could give the age.
+    cluster.kill(HOME);
+    cluster.kill(MIRROR);
+    cluster.spawn(MIRROR);
+    cluster.wait_ready(MIRROR);
+    let (_, values) = eventually(async || scan(&cluster).await).await.unwrap();
+    assert_eq!(values, ["1"]);
+
+    let error = bounded_scan_error(&cluster, NEVER_MS).await;
+    assert_eq!(error.as_deref(), Some("STALE"));
+    cluster.expect_no_panic();
+}
+
 #[tokio::test]
 async fn every_node_of_a_mirror_zone_serves_a_cut_once_mirror_now_returns() {
     let cluster = Cluster::start(&[1, 3], &[]);

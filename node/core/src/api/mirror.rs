@@ -159,6 +159,11 @@ pub enum MirrorRequest {
     /// Takes a snapshot in the home zone immediately, and responds when every mirror zone serves
     /// that snapshot or a later one.
     CutNow,
+    /// Like `CurrentGeneration`, but fails wherever a `bounded` read with this bound would fail.
+    CurrentGenerationWithin {
+        /// The maximum age of the generation.
+        max_age_ms: u64,
+    },
 }
 
 /// The status of a keyspace's mirrors, as known to its home zone.

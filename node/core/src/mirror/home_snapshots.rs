@@ -384,7 +384,9 @@ impl Mirrors {
         }
         match request {
             MirrorRequest::CutNow => self.request_immediate_cut(node, tracker, routed),
-            MirrorRequest::CurrentGeneration | MirrorRequest::Status => {
+            MirrorRequest::CurrentGeneration
+            | MirrorRequest::CurrentGenerationWithin { .. }
+            | MirrorRequest::Status => {
                 let status = Box::new(self.status(node, keyspace));
                 tracker.respond(routed.origin, Ok(Response::Mirror(status)));
             }

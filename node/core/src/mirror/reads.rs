@@ -199,6 +199,19 @@ impl Mirrors {
                 tracker.respond(origin, served.map(Response::MirrorGeneration));
                 return None;
             }
+            Request::Shard(ShardRequest::Mirrors {
+                keyspace,
+                request: MirrorRequest::CurrentGenerationWithin { max_age_ms },
+            }) => {
+                let served = self.current_stamp(node, *keyspace).and_then(|served| {
+                    if let Some(stamp) = served {
+                        self.check_age(node, *keyspace, Some(stamp.cut_ms), *max_age_ms)?;
+                    }
+                    Ok(Response::MirrorGeneration(served))
+                });
+                tracker.respond(origin, served);
+                return None;
+            }
             // These concern the home zone's groups, whichever zone receives them.
             Request::Shard(
                 ShardRequest::Lag { .. } | ShardRequest::Backup(_) | ShardRequest::Mirrors { .. },
@@ -252,18 +265,10 @@ impl Mirrors {
             generation
         } else {
             let pointer = self.pointer_for_read(node, read.keyspace)?;
-            let cut_ms = pointer.as_ref().map(|pointer| pointer.cut.time_ms);
-            let age_ms = cut_ms.and_then(|cut_ms| self.age_ms(node, read.keyspace, cut_ms));
-            let lacks_age = pointer.is_some() && age_ms.is_none();
-            if lacks_age
-                && matches!(read.level, ReadLevel::Bounded { .. })
-                && self.is_in_startup_sync(node, read.keyspace)
-            {
-                // Clients do not retry `STALE`, although the other nodes can serve the read.
-                return Err(Error::NotAdmitted);
+            if let ReadLevel::Bounded { max_age_ms } = read.level {
+                let cut_ms = pointer.as_ref().map(|pointer| pointer.cut.time_ms);
+                self.check_age(node, read.keyspace, cut_ms, max_age_ms)?;
             }
-
-            check_staleness(read.level, age_ms)?;
             pointer.map_or(0, |pointer| pointer.generation)
         };
         if generation == 0 {
@@ -286,6 +291,28 @@ impl Mirrors {
         read.level = ReadLevel::Mirror { generation };
         tracker.forward_to_any(node, routed, others, read);
         Ok(())
+    }
+
+    /// Checks the age of the cut that this node serves, if any, against the bound of a `bounded`
+    /// read. The check fails if this node has not measured the age.
+    fn check_age(
+        &self,
+        node: &NodeContext,
+        keyspace: KeyspaceId,
+        cut_ms: Option<u64>,
+        max_age_ms: u64,
+    ) -> Result<(), Error> {
+        match cut_ms.and_then(|cut_ms| self.age_ms(node, keyspace, cut_ms)) {
+            Some(age_ms) if age_ms <= max_age_ms => Ok(()),
+            // Clients do not retry `STALE`, although the other nodes can serve the read.
+            None if cut_ms.is_some() && self.is_in_startup_sync(node, keyspace) => {
+                Err(Error::NotAdmitted)
+            }
+            age_ms => Err(Error::Stale {
+                behind_ms: age_ms.map(|age_ms| age_ms - max_age_ms),
+                node: None,
+            }),
+        }
     }
 
     fn serve_local_read(
@@ -346,7 +373,7 @@ impl Mirrors {
 
     /// Returns the number, time and age of the generation that this node serves, or `None` if it
     /// does not mirror `keyspace`. A request that spans shards uses the result to read the same
-    /// generation from all of them.
+    /// generation from all of them. The age may come from wall clocks, so it is for display only.
     pub(super) fn current_stamp(
         &self,
         node: &NodeContext,
@@ -434,24 +461,5 @@ const fn is_mirror_level(level: ReadLevel) -> bool {
         | ReadLevel::View { .. }
         | ReadLevel::Session
         | ReadLevel::Zones { .. } => false,
-    }
-}
-
-/// Checks the age of the snapshot that the mirror serves against the bound of a `bounded` read. The
-/// check fails if this node has not measured the age.
-fn check_staleness(level: ReadLevel, age_ms: Option<u64>) -> Result<(), Error> {
-    let ReadLevel::Bounded { max_age_ms } = level else {
-        return Ok(());
-    };
-    match age_ms {
-        Some(age_ms) if age_ms <= max_age_ms => Ok(()),
-        Some(age_ms) => Err(Error::Stale {
-            behind_ms: Some(age_ms - max_age_ms),
-            node: None,
-        }),
-        None => Err(Error::Stale {
-            behind_ms: None,
-            node: None,
-        }),
     }
 }

@@ -10,7 +10,6 @@ mod shares;
 
 use bytes::Bytes;
 use meridian_causal::{Incarnation, SiblingDedup, VersionVector};
-use meridian_core::Error;
 use meridian_core::api::mirror::MirrorReadInfo;
 use meridian_core::api::request::{Query, Read, ReadLevel, ScanFilter};
 use meridian_core::api::transaction::ViewHandle;
@@ -265,21 +264,12 @@ impl ScanPlan {
     }
 
     /// Makes all pages of a scan read the same generation of a mirror: the current one on the first
-    /// page, and the one in the page token afterwards. Fails if the mirror is older than the read's
-    /// staleness bound.
+    /// page, and the one in the page token afterwards.
     fn pin_generation(
         &mut self,
         stamp: MirrorReadInfo,
         is_first: bool,
     ) -> Result<MirrorReadInfo, ApiError> {
-        if let ScanSource::Level(ReadLevel::Bounded { max_age_ms }) = self.source
-            && stamp.age_ms > max_age_ms
-        {
-            return Err(ApiError::from_core(Error::Stale {
-                behind_ms: Some(stamp.age_ms - max_age_ms),
-                node: None,
-            }));
-        }
         let mut pinned = stamp;
         if !is_first {
             let (generation, from) = self.from.split_first_chunk::<8>().ok_or_else(|| {

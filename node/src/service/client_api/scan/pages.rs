@@ -85,15 +85,19 @@ impl KvService {
         is_first: bool,
         timeout: Duration,
     ) -> Result<Option<MirrorReadInfo>, ApiError> {
-        let mirrored = matches!(
-            plan.source,
-            ScanSource::Level(ReadLevel::Eventual | ReadLevel::Bounded { .. })
-        );
-        if !mirrored || plan.filter == ScanFilter::Conflicts {
+        let ScanSource::Level(level @ (ReadLevel::Eventual | ReadLevel::Bounded { .. })) =
+            plan.source
+        else {
+            return Ok(None);
+        };
+        if plan.filter == ScanFilter::Conflicts {
             return Ok(None);
         }
-        let current = self.calls.visible_generation(scope.keyspace, timeout).await;
-        match current.map_err(ApiError::from_core)? {
+
+        let current = self
+            .calls
+            .generation_for_level(scope.keyspace, level, timeout);
+        match current.await.map_err(ApiError::from_core)? {
             Some(stamp) => plan.pin_generation(stamp, is_first).map(Some),
             None => Ok(None),
         }
