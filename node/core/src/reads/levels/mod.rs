@@ -29,6 +29,7 @@ mod multi_zone;
 mod session;
 mod staleness_probes;
 mod zone_key_state;
+mod zone_responses;
 
 use bounded_staleness::BOUNDED_WAIT_MS_MAX;
 
