@@ -1,6 +1,7 @@
 //! Tests the client's retry behavior against mock nodes that reject requests, become unreachable or
 //! respond late.
 
+mod leases;
 mod slow_nodes;
 mod topology;
 mod update;

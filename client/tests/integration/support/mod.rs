@@ -348,8 +348,30 @@ impl Kv for MockNode {
         Ok(Response::new(kv::ViewCloseResponse {}))
     }
 
+    async fn hello(&self, _: Request<kv::HelloRequest>) -> UnaryRpcResult<kv::HelloResponse> {
+        Ok(Response::new(kv::HelloResponse::default()))
+    }
+
+    async fn lease_acquire(
+        &self,
+        request: Request<kv::LeaseAcquireRequest>,
+    ) -> UnaryRpcResult<kv::LeaseResponse> {
+        let reaction = self.script.lock().unwrap().reactions.pop_front();
+        if let Some(ScriptedReaction::Ignore) = reaction {
+            std::future::pending::<()>().await;
+        }
+        let request = request.into_inner();
+        Ok(Response::new(kv::LeaseResponse {
+            lease: Some(kv::LeaseRef {
+                name: request.name,
+                token: 1,
+            }),
+            ttl_ms: request.ttl_ms,
+            ..kv::LeaseResponse::default()
+        }))
+    }
+
     not_scripted! {
-        hello: kv::HelloRequest => kv::HelloResponse;
         get: kv::GetRequest => kv::GetResponse;
         put: kv::PutRequest => kv::WriteResponse;
         delete: kv::DeleteRequest => kv::WriteResponse;
@@ -361,7 +383,6 @@ impl Kv for MockNode {
         batch_write: kv::BatchWriteRequest => kv::BatchWriteResponse;
         scan: kv::ScanRequest => kv::ScanResponse;
         transact: kv::TransactRequest => kv::TransactResponse;
-        lease_acquire: kv::LeaseAcquireRequest => kv::LeaseResponse;
         lease_renew: kv::LeaseRenewRequest => kv::LeaseResponse;
         lease_end: kv::LeaseEndRequest => kv::LeaseEndResponse;
         lease_get: kv::LeaseGetRequest => kv::LeaseGetResponse;

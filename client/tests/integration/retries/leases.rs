@@ -1,0 +1,39 @@
+//! Tests the acquisition of a lease when nodes do not respond.
+
+use std::time::Duration;
+
+use meridian_client::LeaseOptions;
+
+use super::connect_with_timeout;
+use crate::support::{ScriptedReaction, cluster};
+
+const TIMEOUT: Duration = Duration::from_secs(4);
+
+#[tokio::test]
+async fn acquisition_leaves_time_for_another_node_if_the_first_hangs() {
+    for wait in [Duration::ZERO, TIMEOUT] {
+        let [a1, _a2, _b1] = cluster(&[]).await;
+        a1.enqueue([ScriptedReaction::Ignore]);
+        let client = connect_with_timeout(&a1, TIMEOUT).await;
+        let options = LeaseOptions {
+            wait,
+            ..LeaseOptions::default()
+        };
+
+        let held = client.lease_acquire("job", &options).await.unwrap();
+        assert_eq!(held.lease.token, 1);
+        assert!(a1.script.lock().unwrap().reactions.is_empty());
+    }
+}
+
+#[tokio::test]
+async fn acquisition_has_an_unknown_outcome_if_every_node_hangs() {
+    let nodes = cluster(&[]).await;
+    for node in &nodes {
+        node.enqueue(vec![ScriptedReaction::Ignore; 100]);
+    }
+    let client = connect_with_timeout(&nodes[0], TIMEOUT).await;
+
+    let result = client.lease_acquire("job", &LeaseOptions::default()).await;
+    assert_eq!(result.unwrap_err().reason(), "OUTCOME_UNKNOWN");
+}
