@@ -66,7 +66,7 @@ def run_cell(feature: Feature, cell: Cell, condition: str) -> Outcome:
     thread = threading.Thread(target=run, daemon=True)
     thread.start()
     thread.join(HANG_SECONDS)
-    seconds = time.monotonic() - started
+    seconds = time.monotonic() - started - cell.fill_seconds
     if thread.is_alive():
         return Outcome("HANG", f"no result after {HANG_SECONDS} s")
     has_crashed_node = condition in ("killed", *SILENT_CONDITIONS)

@@ -1,6 +1,7 @@
 """The columns of the matrix: a keyspace of each mode, as the clients of the first zone see it."""
 
 import itertools
+import time
 from dataclasses import dataclass
 
 import meridian
@@ -105,6 +106,8 @@ class Cell:
         self.name = f"cell{next(self.numbers)}"
         self.prefix = f"{self.name}/"
         self.keys = [f"{self.prefix}{number:02}" for number in range(KEYS_PER_CELL)]
+        # The time spent in `fill`. Behind a balancer, its client may have to notice a frozen node too.
+        self.fill_seconds = 0.0
 
     @property
     def reachable_level(self) -> int:
@@ -115,7 +118,9 @@ class Cell:
         return 1 if self.target.is_snapshot else min(2, spare_zones)
 
     def fill(self, value: str = "1") -> None:
+        started = time.monotonic()
         self.home.put_many(dict.fromkeys(self.keys, value))
+        self.fill_seconds += time.monotonic() - started
 
     def expect_eventually(self, read, value: object) -> None:
         """Reads each key until it has `value`. Only an old value is retried: any error fails the cell."""
