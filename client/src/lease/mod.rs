@@ -239,31 +239,29 @@ impl Client {
     ) -> Result<LeaseHeld, Error> {
         let (wait_deadline, deadline) = (deadlines.wait, deadlines.call);
         let mut failures = FailedAttempts::default();
-        let (mut attempts, mut held) = (0, false);
+        let mut attempts = 0;
         loop {
-            let now = Instant::now();
             let request = wire::LeaseAcquireRequest {
                 // The name to send depends on the node.
                 keyspace: String::new(),
                 name: name.clone(),
                 ttl_ms: millis(ttl),
                 op_id: Some(op_id.to_wire()),
-                wait: now < wait_deadline,
+                wait: Instant::now() < wait_deadline,
             };
-            // A node that hangs must leave time for another. Once the lease is known to be held, a
-            // short attempt would only lose its place in the queue.
-            let retry_at = now + attempt_timeout(deadline.saturating_duration_since(now));
-            let until = match (request.wait, held) {
-                (true, true) => wait_deadline,
-                (true, false) => wait_deadline.min(retry_at),
-                (false, _) => retry_at,
+            // A shorter attempt leaves time for another node, but would cost a waiter its place in the queue.
+            let until = if request.wait {
+                wait_deadline
+            } else {
+                let now = Instant::now();
+                now + attempt_timeout(deadline.saturating_duration_since(now))
             };
             let error = match self.acquire_once(request, until, attempts).await {
                 Ok(held) => return Ok(held),
                 Err(error) => error,
             };
             attempts += 1;
-            held = error.reason() == reason::LEASE_HELD;
+            let held = error.reason() == reason::LEASE_HELD;
             if held {
                 // Another client holds the lease, so no earlier attempt of this call can be holding
                 // it.

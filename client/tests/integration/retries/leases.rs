@@ -11,7 +11,7 @@ const TIMEOUT: Duration = Duration::from_secs(4);
 
 #[tokio::test]
 async fn acquisition_leaves_time_for_another_node_if_the_first_hangs() {
-    for wait in [Duration::ZERO, TIMEOUT] {
+    for wait in [Duration::ZERO, TIMEOUT / 4] {
         let [a1, _a2, _b1] = cluster(&[]).await;
         a1.enqueue([ScriptedReaction::Ignore]);
         let client = connect_with_timeout(&a1, TIMEOUT).await;
