@@ -8,7 +8,8 @@
 //! Invariants:
 //! * a grant or renewal is confirmed to a client only by a leader that has proved its leadership
 //!   after the request arrived, by a commit or by a read index;
-//! * a request that waits for a lease is proposed only when the lease is free.
+//! * a request that waits for a lease is proposed only when the lease is free and no earlier
+//!   request waits for it.
 //!
 //! `attached_key_checks` handles keys that are attached to leases of other shards. `grace_period`
 //! handles leases that were granted on a disk that has been lost.
@@ -36,8 +37,12 @@ impl Core {
                 .handle_acquire(proposer, node, tracker, routed, acquire)
         });
         if let Some(pending) = pending.and_then(|pending| self.admit_lease_acquire(id, pending)) {
-            self.with_proposer(id, |proposer, node, tracker| {
-                propose_acquire(proposer, node, tracker, pending);
+            self.with_group(id, |replica, node, tracker| {
+                if pending.acquire.wait {
+                    let leases = &mut replica.leader_state.leases;
+                    leases.record_offer(&pending.acquire, node.now);
+                }
+                propose_acquire(&mut replica.group.proposer(), node, tracker, pending);
             });
         }
     }

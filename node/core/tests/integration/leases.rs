@@ -47,6 +47,17 @@ fn attempt(name: &str, owner: u128, number: u64, wait: bool) -> LeaseAcquire {
     }
 }
 
+fn waiting(owner: u128, number: u64) -> ShardRequest {
+    ShardRequest::LeaseAcquire(attempt("a", owner, number, true))
+}
+
+fn ending(lease: LeaseRef) -> ShardRequest {
+    ShardRequest::LeaseEnd {
+        keyspace: KeyspaceId::DEFAULT,
+        lease,
+    }
+}
+
 impl LeaseCluster {
     fn new() -> Self {
         let script = TestScript::new(1, NODES, SHARDS, Policy::default());
@@ -76,11 +87,29 @@ impl LeaseCluster {
         )
     }
 
-    fn release(&mut self, lease: &LeaseRef) {
-        let request = Request::Shard(ShardRequest::LeaseEnd {
-            keyspace: KeyspaceId::DEFAULT,
-            lease: lease.clone(),
+    /// Hands requests to the leader of the lease "a" before any message is delivered, as if they
+    /// arrived within one round of replication.
+    fn send_together<const N: usize>(&mut self, requests: [ShardRequest; N]) -> [RequestId; N] {
+        let node = self.leader("a");
+        let ids = requests.map(|request| {
+            let (id, input) = self.next_request(node, Request::Shard(request), 20_000);
+            self.input(node, input);
+            id
         });
+        self.deliver_all();
+        ids
+    }
+
+    /// Asserts that `waiters` receive the lease one after another.
+    fn expect_granted_in_order(&mut self, waiters: &[RequestId]) {
+        for id in waiters {
+            let lease = self.expect_granted(*id);
+            self.release(&lease);
+        }
+    }
+
+    fn release(&mut self, lease: &LeaseRef) {
+        let request = Request::Shard(ending(lease.clone()));
         let node = self.leader("a");
         let ended = self.send_within(node, request, 1_000);
         assert_eq!(self.take_response(ended), Some(Ok(Response::LeaseEnded)));
@@ -207,6 +236,48 @@ fn waiters_get_the_lease_in_arrival_order() {
         assert!(next.token > holder.token);
         holder = next;
     }
+}
+
+#[test]
+fn waiter_that_arrives_or_retries_during_a_release_overtakes_no_other() {
+    let mut world = LeaseCluster::new();
+    let holder = world.acquire_now("a", 1);
+    let [first, replaced] = world.send_together([waiting(2, 1), waiting(3, 1)]);
+
+    let [_, third, second] = world.send_together([ending(holder), waiting(4, 1), waiting(3, 2)]);
+    assert_eq!(world.take_response(replaced), Some(Err(Error::LeaseHeld)));
+    world.expect_granted_in_order(&[first, second, third]);
+}
+
+#[test]
+fn waiters_that_all_arrive_during_a_release_keep_their_order() {
+    let mut world = LeaseCluster::new();
+    let holder = world.acquire_now("a", 1);
+
+    let requests = [ending(holder), waiting(2, 1), waiting(3, 1), waiting(4, 1)];
+    let [_, waiters @ ..] = world.send_together(requests);
+    world.expect_granted_in_order(&waiters);
+}
+
+#[test]
+fn first_waiter_stays_first_if_a_request_that_does_not_wait_takes_the_lease() {
+    let mut world = LeaseCluster::new();
+    let holder = world.acquire_now("a", 1);
+    let [first, second] = world.send_together([waiting(2, 1), waiting(3, 1)]);
+
+    let not_waiting = ShardRequest::LeaseAcquire(attempt("a", 4, 1, false));
+    let [_, taker] = world.send_together([ending(holder), not_waiting]);
+    world.expect_granted_in_order(&[taker, first, second]);
+}
+
+#[test]
+fn retry_of_an_acquisition_that_is_being_granted_receives_the_lease() {
+    let mut world = LeaseCluster::new();
+    world.acquire_now("b", 1);
+
+    let [first, other, retry] = world.send_together([waiting(2, 1), waiting(3, 1), waiting(2, 2)]);
+    assert_eq!(world.expect_granted(first), world.expect_granted(retry));
+    assert_eq!(world.take_response(other), None);
 }
 
 #[test]

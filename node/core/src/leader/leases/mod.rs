@@ -65,6 +65,14 @@ pub(crate) struct PendingAcquire {
     pub(crate) acquire: LeaseAcquire,
 }
 
+/// The proposal of a waiting request for a free lease.
+#[derive(Clone, Copy, Debug)]
+struct Offer {
+    owner: u128,
+    /// The time at which the next request may be proposed if the lease is still free.
+    due_ns: u64,
+}
+
 /// The active leases of one shard, their wait queues, and the timers of the leader's periodic work.
 #[derive(Default)]
 pub(crate) struct LeaseTable {
@@ -77,9 +85,8 @@ pub(crate) struct LeaseTable {
     waiter_count: usize,
     /// The names of the leases that have ended and have not yet been offered to a waiting request.
     freed: Vec<Bytes>,
-    /// The names of free leases for which the first queued request is being proposed. Each has the
-    /// time at which the next request may be proposed if the lease is still free.
-    offered: BTreeMap<Bytes, u64>,
+    /// The free leases for which a waiting request is being proposed.
+    offered: BTreeMap<Bytes, Offer>,
     /// The next time to ask other shards whether their leases, to which keys of this shard are
     /// attached, have ended.
     pub(super) check_due_ns: u64,
@@ -109,6 +116,27 @@ impl LeaseTable {
         self.active
             .get(name)
             .is_some_and(|active| !active.is_ending)
+    }
+
+    /// Returns whether the lease has a holder, or another client is ahead of `acquire`.
+    pub(super) fn is_claimed_before(&self, acquire: &LeaseAcquire) -> bool {
+        let name = &acquire.name;
+        self.is_held(name)
+            || self.offered.get(name).map_or_else(
+                || self.queues.contains_key(name),
+                |offer| offer.owner != acquire.op_id.id,
+            )
+    }
+
+    /// Records that `acquire` is being proposed, so that later waiters queue behind it.
+    pub(crate) fn record_offer(&mut self, acquire: &LeaseAcquire, now: Now) {
+        if !self.is_held(&acquire.name) {
+            let offer = Offer {
+                owner: acquire.op_id.id,
+                due_ns: now.after_ms(OFFER_TIMEOUT_MS),
+            };
+            self.offered.insert(acquire.name.clone(), offer);
+        }
     }
 
     /// Loads the stored leases for a new leader, and gives each its full TTL. Has an effect only
@@ -247,6 +275,18 @@ impl LeaseTable {
         Ok(None)
     }
 
+    /// Moves the queued acquisition of `owner`, if any, to the front of its queue.
+    pub(super) fn move_to_front(&mut self, name: &Bytes, owner: u128) {
+        if let Some(queue) = self.queues.get_mut(name)
+            && let Some(position) = queue
+                .iter()
+                .position(|queued| queued.acquire.op_id.id == owner)
+            && let Some(pending) = queue.remove(position)
+        {
+            queue.push_front(pending);
+        }
+    }
+
     /// Removes a cancelled acquire request from its lease's queue, and returns it.
     pub(super) fn remove_waiter(&mut self, attempt: &LeaseAcquire) -> Option<PendingAcquire> {
         let queue = self.queues.get_mut(&attempt.name)?;
@@ -265,27 +305,27 @@ impl LeaseTable {
     /// the lease has been offered.
     pub(crate) fn pop_waiter(&mut self, name: &Bytes, now: Now) -> Option<PendingAcquire> {
         let queue = self.queues.get_mut(name)?;
-        let first = queue.pop_front();
-        self.offered
-            .insert(name.clone(), now.after_ms(OFFER_TIMEOUT_MS));
+        let first = queue.pop_front()?;
         if queue.is_empty() {
             self.queues.remove(name);
         }
-        self.waiter_count = self
-            .waiter_count
-            .saturating_sub(usize::from(first.is_some()));
-        first
+        self.waiter_count = self.waiter_count.saturating_sub(1);
+        self.record_offer(&first.acquire, now);
+        Some(first)
     }
 
-    /// Returns the names of the leases that have ended since the last call.
+    /// Returns the names of the leases that have ended since the last call, and that no waiter has
+    /// been offered or granted since.
     pub(crate) fn take_freed(&mut self) -> Vec<Bytes> {
-        std::mem::take(&mut self.freed)
+        let mut freed = std::mem::take(&mut self.freed);
+        freed.retain(|name| !self.is_held(name) && !self.offered.contains_key(name));
+        freed
     }
 
     /// Returns the names of leases that have queued requests, but neither a holder nor a recently
     /// proposed request. This happens if the proposal of the first queued request has failed.
     pub(crate) fn free_names_with_waiters(&mut self, now: Now) -> Vec<Bytes> {
-        self.offered.retain(|_, due_ns| *due_ns > now.mono_ns);
+        self.offered.retain(|_, offer| offer.due_ns > now.mono_ns);
         let free = self
             .queues
             .keys()

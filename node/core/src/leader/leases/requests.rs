@@ -48,7 +48,7 @@ impl LeaseTable {
             tracker.respond(routed.origin, Err(error));
             return None;
         }
-        let is_held = self.is_held(&acquire.name);
+        let must_wait = acquire.wait && self.is_claimed_before(&acquire);
         let pending = PendingAcquire {
             origin: routed.origin,
             deadline_ns: routed.deadline_ns,
@@ -56,8 +56,7 @@ impl LeaseTable {
         };
         // A request that is not queued may be a retry by an owner that missed the response. Apply
         // detects that case.
-        if is_held && pending.acquire.wait && !node.is_lease_owner(proposer.id(), &pending.acquire)
-        {
+        if must_wait && !node.is_lease_owner(proposer.id(), &pending.acquire) {
             self.queue_acquire(tracker, pending);
             return None;
         }
@@ -195,12 +194,15 @@ impl LeaseTable {
         if let WaitReason::LeaseAcquire(_, acquire) = waiter.reason
             && acquire.wait
         {
+            let (name, owner) = (acquire.name.clone(), acquire.op_id.id);
             let pending = PendingAcquire {
                 origin: waiter.origin,
                 deadline_ns: waiter.deadline_ns,
                 acquire: *acquire,
             };
             self.queue_acquire(tracker, pending);
+            // It was proposed because it was first in line.
+            self.move_to_front(&name, owner);
         } else {
             tracker.respond(waiter.origin, Err(Error::LeaseHeld));
         }
