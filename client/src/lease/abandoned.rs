@@ -61,7 +61,7 @@ async fn release_if_granted(client: &Client, name: Bytes, op_id: OpId) -> Result
     // Only a retry reveals whether the lease belongs to this op id.
     let (ttl, no_wait) = (
         LeaseOptions::default().ttl,
-        client.acquire_deadlines(Duration::ZERO),
+        client.acquire_schedule(Duration::ZERO),
     );
     match client.acquire_as(op_id, &name, ttl, no_wait).await {
         Ok(held) => client.lease_end(&held.lease).await,

@@ -13,6 +13,8 @@
 //! * A lost lease never becomes valid again.
 
 mod abandoned;
+mod acquire;
+mod acquire_schedule;
 mod types;
 
 use std::time::{Duration, Instant};
@@ -23,33 +25,18 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use wire::kv_client::KvClient;
 
-use self::abandoned::ReleaseOnDrop;
 use crate::client::Client;
 use crate::error::Error;
 use crate::failed_attempts::FailedAttempts;
 use crate::link::status_to_error;
-use crate::options::millis;
 use crate::reason;
-use crate::retry::{attempt_timeout, backoff};
+use crate::retry::backoff;
 use crate::routes::RouteNode;
 use crate::sync_failover::SyncFailover;
-use crate::tokens_and_op_ids::OpId;
 
 pub use types::{LeaseHeld, LeaseOptions, LeaseRef, LeaseShown};
 
-/// Timeout of one attempt to acquire a lease. If the caller is still waiting for the lease after
-/// this time, the request is sent again, in case the node has lost it.
-const ATTEMPT_MAX: Duration = Duration::from_secs(5);
-
 type NodeClient = KvClient<crate::password_auth::AuthenticatedChannel>;
-
-#[derive(Clone, Copy)]
-struct AcquireDeadlines {
-    /// The end of the wait for another holder.
-    wait: Instant,
-    /// The end of the retries after other failures.
-    call: Instant,
-}
 
 /// A distributed lock with a TTL and a fencing token, renewed in the background.
 ///
@@ -203,116 +190,6 @@ impl Client {
         async move { Box::pin(self.acquire_with_retries(name, &options)).await }
     }
 
-    async fn acquire_with_retries(
-        &self,
-        name: Bytes,
-        options: &LeaseOptions,
-    ) -> Result<LeaseHeld, Error> {
-        let deadlines = self.acquire_deadlines(options.wait);
-        if let Some(op_id) = options.op_id {
-            return self.acquire_as(op_id, &name, options.ttl, deadlines).await;
-        }
-
-        let op_id = OpId::fresh(self.fetch_stamp_ms(&name, deadlines.call).await?);
-        let release = ReleaseOnDrop::arm(self, &name, op_id);
-        let result = self.acquire_as(op_id, &name, options.ttl, deadlines).await;
-        release.disarm();
-        result
-    }
-
-    fn acquire_deadlines(&self, wait: Duration) -> AcquireDeadlines {
-        let now = Instant::now();
-        let wait = now + crate::retry::bounded_timeout(wait);
-        AcquireDeadlines {
-            wait,
-            call: wait.max(now + self.inner().timeout),
-        }
-    }
-
-    /// Acquires the lease for the owner `op_id`, or returns it if that owner already holds it.
-    async fn acquire_as(
-        &self,
-        op_id: OpId,
-        name: &Bytes,
-        ttl: Duration,
-        deadlines: AcquireDeadlines,
-    ) -> Result<LeaseHeld, Error> {
-        let (wait_deadline, deadline) = (deadlines.wait, deadlines.call);
-        let mut failures = FailedAttempts::default();
-        let mut attempts = 0;
-        loop {
-            let request = wire::LeaseAcquireRequest {
-                // The name to send depends on the node.
-                keyspace: String::new(),
-                name: name.clone(),
-                ttl_ms: millis(ttl),
-                op_id: Some(op_id.to_wire()),
-                wait: Instant::now() < wait_deadline,
-            };
-            // A shorter attempt leaves time for another node, but would cost a waiter its place in the queue.
-            let until = if request.wait {
-                wait_deadline
-            } else {
-                let now = Instant::now();
-                now + attempt_timeout(deadline.saturating_duration_since(now))
-            };
-            let error = match self.acquire_once(request, until, attempts).await {
-                Ok(held) => return Ok(held),
-                Err(error) => error,
-            };
-            attempts += 1;
-            let held = error.reason() == reason::LEASE_HELD;
-            if held {
-                // Another client holds the lease, so no earlier attempt of this call can be holding
-                // it.
-                failures = FailedAttempts::default();
-            }
-            failures.record(&error);
-            let should_retry = if held {
-                Instant::now() < wait_deadline
-            } else {
-                error.is_retryable() && Instant::now() < deadline
-            };
-            if !should_retry {
-                return Err(failures.finish(error).with_op_id(Some(op_id)));
-            }
-            tokio::time::sleep(backoff(attempts.min(4), rand::random())).await;
-        }
-    }
-
-    async fn acquire_once(
-        &self,
-        message: wire::LeaseAcquireRequest,
-        until: Instant,
-        attempts: u32,
-    ) -> Result<LeaseHeld, Error> {
-        let sent_at = Instant::now();
-        let remaining = until.saturating_duration_since(sent_at);
-        let timeout = remaining.clamp(Duration::from_millis(250), ATTEMPT_MAX);
-        let is_waiting = message.wait;
-        let name = message.name.clone();
-        let message = |keyspace| wire::LeaseAcquireRequest {
-            keyspace,
-            ..message
-        };
-        let call = |mut node: NodeClient, request| async move { node.lease_acquire(request).await };
-        let (held, received_at) = self
-            .send_lease_request(&name, message, timeout, attempts, call)
-            .await?;
-        // A client that waited for the lease does not know when it was granted, only that this was
-        // after the request was sent. After a long wait, renew immediately so that the TTL is
-        // measured from now.
-        let held = held_lease_from_wire(held, sent_at)?;
-        if is_waiting && received_at.saturating_duration_since(sent_at) > held.ttl / 10 {
-            let renewed = self.lease_renew_once(&held.lease, timeout, attempts).await;
-            // Report a failed renewal as retryable. A retry with the same op id returns this
-            // acquisition immediately, or acquires the lease again if it has expired in the
-            // meantime.
-            return renewed.map_err(|error| Error::outcome_unknown(error.message()));
-        }
-        Ok(held)
-    }
-
     /// Renews a lease for its full TTL.
     pub async fn lease_renew(&self, lease: &LeaseRef) -> Result<LeaseHeld, Error> {
         let deadline = Instant::now() + self.inner().timeout;
@@ -458,25 +335,6 @@ impl Client {
         } else {
             error
         })
-    }
-
-    async fn fetch_stamp_ms(&self, name: &Bytes, deadline: Instant) -> Result<u64, Error> {
-        let timeout = self.inner().timeout / 2;
-        for attempts in 0.. {
-            let call = |mut node: NodeClient, request| async move { node.hello(request).await };
-            let hello = |_keyspace| wire::HelloRequest {};
-            match self
-                .send_lease_request(name, hello, timeout, attempts, call)
-                .await
-            {
-                Ok((hello, _)) => return Ok(hello.stamp_ms),
-                Err(error) if error.is_retryable() && Instant::now() < deadline => {
-                    tokio::time::sleep(backoff(attempts + 1, rand::random())).await;
-                }
-                Err(error) => return Err(error.without_effect()),
-            }
-        }
-        Ok(0)
     }
 }
 

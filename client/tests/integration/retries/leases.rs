@@ -11,12 +11,13 @@ const TIMEOUT: Duration = Duration::from_secs(4);
 
 #[tokio::test]
 async fn acquisition_leaves_time_for_another_node_if_the_first_hangs() {
-    for wait in [Duration::ZERO, TIMEOUT / 4] {
+    for wait in [Duration::ZERO, TIMEOUT / 4, TIMEOUT] {
         let [a1, _a2, _b1] = cluster(&[]).await;
         a1.enqueue([ScriptedReaction::Ignore]);
         let client = connect_with_timeout(&a1, TIMEOUT).await;
         let options = LeaseOptions {
             wait,
+            ttl: Duration::from_mins(10),
             ..LeaseOptions::default()
         };
 
@@ -24,6 +25,24 @@ async fn acquisition_leaves_time_for_another_node_if_the_first_hangs() {
         assert_eq!(held.lease.token, 1);
         assert!(a1.script.lock().unwrap().reactions.is_empty());
     }
+}
+
+#[tokio::test]
+async fn waiter_keeps_its_first_request_open_while_it_tries_another_node() {
+    let [a1, a2, _b1] = cluster(&[]).await;
+    let client = connect_with_timeout(&a1, TIMEOUT).await;
+    a1.enqueue([ScriptedReaction::Serve]);
+    a1.enqueue(vec![ScriptedReaction::Ignore; 100]);
+    a1.script.lock().unwrap().response_delay = Some(TIMEOUT * 3 / 4);
+    a2.enqueue(vec![ScriptedReaction::Ignore; 100]);
+    let options = LeaseOptions {
+        wait: TIMEOUT * 2,
+        ttl: Duration::from_mins(10),
+        ..LeaseOptions::default()
+    };
+
+    client.lease_acquire("job", &options).await.unwrap();
+    assert!(a2.script.lock().unwrap().reactions.len() < 100);
 }
 
 #[tokio::test]

@@ -360,6 +360,9 @@ impl Kv for MockNode {
         if let Some(ScriptedReaction::Ignore) = reaction {
             std::future::pending::<()>().await;
         }
+        let delay = self.script.lock().unwrap().response_delay;
+        tokio::time::sleep(delay.unwrap_or_default()).await;
+
         let request = request.into_inner();
         Ok(Response::new(kv::LeaseResponse {
             lease: Some(kv::LeaseRef {
