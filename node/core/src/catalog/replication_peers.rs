@@ -25,9 +25,12 @@ pub(crate) fn peer_groups(catalog: &Catalog, id: GroupId) -> impl Iterator<Item 
 }
 
 /// Returns the peers with which group `id` may run anti-entropy. Its children in a split are not
-/// among them, because each has only some of its keys.
+/// among them, because each has only some of its keys. Nor are the groups of permanently lost zones,
+/// which stay in the catalog until all rounds have ended.
 pub(crate) fn repair_sources(catalog: &Catalog, id: GroupId) -> impl Iterator<Item = &GroupRecord> {
-    peer_groups(catalog, id).filter(move |peer| !catalog.is_split_of(peer.id.keyspace, id.keyspace))
+    peer_groups(catalog, id).filter(move |peer| {
+        !catalog.is_split_of(peer.id.keyspace, id.keyspace) && !catalog.is_zone_lost(peer.id.zone)
+    })
 }
 
 /// Returns the peers that must receive the writes of group `id`.

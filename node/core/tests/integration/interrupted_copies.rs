@@ -16,7 +16,7 @@ use crate::three_zones::SimulatedZones;
 
 const KEYS: usize = 300;
 
-fn is_op_id_request(envelope: &Envelope) -> bool {
+pub(crate) fn is_op_id_request(envelope: &Envelope) -> bool {
     matches!(
         body(envelope),
         Some(ReplicationMessage::AntiEntropyFetchOpIds { .. })

@@ -1,17 +1,22 @@
-//! Tests for retiring one of three zones: when the retirement is rejected, and how read-your-writes
-//! sessions behave afterwards.
+//! Tests for retiring one of three zones: when the retirement is rejected, that it finishes despite an
+//! interrupted anti-entropy round, and how read-your-writes sessions behave afterwards.
 
 use bytes::Bytes;
-use meridian_causal::{Dot, VersionVector};
+use meridian_causal::{Dot, VersionVector, ZoneId};
 use meridian_core::Error;
 use meridian_core::api::node_requests::NodeRequest;
+use meridian_core::api::peer_message::{PeerMessage, ReplicationMessage};
 use meridian_core::api::read_levels::{OnReplicaBehind, ShardSession};
 use meridian_core::api::request::{
     AlterAction, KeyspaceAlter, LocalRequest, Query, Read, ReadLevel, ReadResult, Request, Response,
 };
-use meridian_core::catalog::PolicyChange;
+use meridian_core::catalog::{Mode, Policy, PolicyChange};
 use meridian_core::ids::GroupId;
+use meridian_core::shard::load_meta;
 
+use crate::alter::request_alter;
+use crate::interrupted_copies::is_op_id_request;
+use crate::slow_copies::with_policy_and_keys;
 use crate::three_zones::{SimulatedZones, ZONES};
 
 /// The version vector counter with which the older release `9b32469` marked a retired zone in
@@ -100,7 +105,7 @@ fn split_is_rejected_while_a_zone_is_unreachable_and_accepted_as_soon_as_it_retu
         Request::from(KeyspaceAlter {
             name: "default".to_owned(),
             request: AlterAction::Split { shards: 2 },
-            local_zone: meridian_causal::ZoneId(1),
+            local_zone: ZoneId(1),
         })
     };
 
@@ -126,6 +131,74 @@ fn failed_zone_can_be_retired_after_five_seconds() {
     assert_rejected(&mut world, leader, zone);
     world.run(1_200);
     retire(&mut world, leader, zone, false).unwrap();
+}
+
+/// Returns the source zone of the anti-entropy round that `node` has logged, if any.
+fn logged_round(world: &SimulatedZones, node: usize) -> Option<ZoneId> {
+    let meta = load_meta(&*world.nodes[node].engine, world.group(node));
+    meta.unwrap()
+        .unwrap()
+        .anti_entropy
+        .map(|round| round.source)
+}
+
+/// Lets a group of a keyspace in two zones begin a round with the successor of an alter. Then cuts off
+/// the other zone, and cancels the alter. Returns the group's node and the lost one.
+fn with_round_of_a_canceled_alter() -> (SimulatedZones, usize, usize) {
+    let policy = Policy {
+        zones: vec![ZoneId(1), ZoneId(2)],
+        ..Policy::default()
+    };
+    let mut world = with_policy_and_keys(policy, 1, 10);
+
+    // No round can finish without the op ids.
+    world.script.delay_if = Some(|_, envelope| is_op_id_request(envelope));
+    let change = PolicyChange {
+        mode: Some(Mode::Sync),
+        zones: Some((1..=3).map(ZoneId).collect()),
+        ..PolicyChange::default()
+    };
+    request_alter(&mut world, AlterAction::Change(change)).unwrap();
+    world.run(3_000);
+
+    let mut envelope = world.intercepted.pop().unwrap();
+    let PeerMessage::Replication { body, .. } = &mut envelope.message else {
+        panic!("not a replication message")
+    };
+    *body = ReplicationMessage::NeedsAntiEntropy;
+    let (node, lost) = (envelope.to, usize::from(envelope.to == 0));
+    world.deliver(envelope);
+    world.run(500);
+    assert_eq!(logged_round(&world, node), Some(ZoneId::GLOBAL));
+
+    world.isolated[lost] = true;
+    world.run(5_000);
+    let cancel = KeyspaceAlter {
+        name: "default".to_owned(),
+        request: AlterAction::Cancel,
+        local_zone: ZoneId(1),
+    };
+    world
+        .request_within(node, Request::from(cancel), 3_000)
+        .unwrap();
+    world.script.delay_if = None;
+    (world, node, lost)
+}
+
+#[test]
+fn retirement_finishes_although_a_round_has_no_source_left() {
+    let (mut world, node, lost) = with_round_of_a_canceled_alter();
+    let zone = world.group(lost).zone;
+
+    world.run(30_000);
+    assert!(logged_round(&world, node).is_some(), "the zone may return");
+    retire(&mut world, node, lost, false).unwrap();
+    world.run(30_000);
+
+    assert_eq!(logged_round(&world, node), None);
+    let catalog = world.nodes[node].core.as_ref().unwrap().catalog();
+    assert!(catalog.has_removed_zone(zone));
+    assert_eq!(world.get(node, "k7", ReadLevel::Eventual).unwrap(), ["v"]);
 }
 
 /// Returns a cluster whose third zone is retired, with the ids of that zone's last surviving write
@@ -200,7 +273,7 @@ fn sessions_continue_when_the_keyspace_is_altered_after_a_retirement() {
     let (mut world, kept, _) = cluster_with_retired_zone();
     let near = world.group(0).zone;
     let change = PolicyChange {
-        mode: Some(meridian_core::catalog::Mode::Snapshot),
+        mode: Some(Mode::Snapshot),
         ..PolicyChange::default()
     };
     let alter = KeyspaceAlter {

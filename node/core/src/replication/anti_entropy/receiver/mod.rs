@@ -440,7 +440,7 @@ impl AntiEntropyReceiver {
             // `NeedsAntiEntropy` starts a new one.
             let next = next_peer(context, proposer.group(), side);
             self.round = None;
-            if logged.is_some() {
+            if logged.is_some() && !context.catalog.is_zone_lost(next.zone) {
                 self.start_round(proposer.group(), receiver, next, context);
             }
         }
@@ -486,7 +486,8 @@ fn logged_snapshot(group: &Group) -> Option<VersionVector> {
 /// a round with an empty version vector that ends immediately.
 ///
 /// This happens if a round had begun just as an alter moved the keyspace's name from the old groups
-/// to the new ones. The name moves only once this group has all the data, so nothing is missing.
+/// to the new ones. The name moves only once this group has all the data, so nothing is missing. It also
+/// happens if all remaining peers are in lost zones, so that what is missing can never arrive.
 fn abandon_logged_round(proposer: &mut Proposer<'_>, source: ZoneId) {
     if proposer.queued_ops() > 0 {
         return;
