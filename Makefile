@@ -144,7 +144,7 @@ swarm-long: FROM := $(shell date +%s)
 swarm-long: ## Simulate new seeds of every mode and run the experiments (SEEDS=1000, 90 minutes or more on two cores); run it after changing the core
 	@for mode in async sync snapshot; do $(MAKE) swarm PROFILE=sim FROM=$(FROM) SEEDS=$(SEEDS) MODE=$$mode; done
 	@$(MAKE) swarm PROFILE=sim FROM=$$(($(FROM) + $(SEEDS))) SEEDS=$$(($(SEEDS) / 2)) ALTERS=always
-	@for scenario in witness disaster collections; do $(MAKE) swarm PROFILE=sim FROM=$(FROM) SEEDS=$$(($(SEEDS) / 2)) SCENARIO=$$scenario || exit; done
+	@for scenario in witness disaster collections zone-loss; do $(MAKE) swarm PROFILE=sim FROM=$(FROM) SEEDS=$$(($(SEEDS) / 2)) SCENARIO=$$scenario || exit; done
 	@for mode in async sync snapshot; do $(MAKE) swarm PROFILE=sim FROM=$(FROM) SEEDS=$$(($(SEEDS) / 10)) MODE=$$mode SCENARIO=catch-up; done
 	@$(MAKE) experiments SEEDS=3
 
