@@ -126,6 +126,7 @@ impl Core {
                 link_delays: LinkDelays::default(),
                 keyspace_bytes: Arc::default(),
                 disk_conditions: UnhealthyNodes::new(),
+                relayed_shortages: BTreeMap::new(),
                 now,
                 clock_state: DriverClockState::default(),
                 read_error: Cell::default(),
@@ -321,7 +322,7 @@ impl Core {
             PeerMessage::Relayed(relayed) => {
                 if let Some((from, message)) =
                     self.members
-                        .receive_relayed(&self.node, &mut self.tracker, from, relayed)
+                        .receive_relayed(&mut self.node, &mut self.tracker, from, relayed)
                 {
                     self.handle_peer_message(from, message);
                 }

@@ -43,6 +43,9 @@ pub(crate) struct NodeContext {
     pub(crate) keyspace_bytes: Arc<BTreeMap<KeyspaceId, u64>>,
     /// The nodes, including this one, that have reported a shortage of disk space.
     pub(crate) disk_conditions: UnhealthyNodes,
+    /// For nodes that are reached through a relay, whether their last relayed message reported a
+    /// shortage. It overrides `disk_conditions`, which only a direct link updates.
+    pub(crate) relayed_shortages: BTreeMap<NodeId, bool>,
     /// The current time, as passed by the driver (the server or the simulator) with its latest call
     /// into the core.
     pub(crate) now: Now,
@@ -98,10 +101,31 @@ impl NodeContext {
         }
     }
 
+    /// Records whether a relayed message of `node` has reported a shortage of disk space. A message
+    /// that arrives after the direct link has recovered may be outdated, and is ignored.
+    pub(crate) fn record_relayed_shortage(&mut self, node: NodeId, is_short: bool) {
+        if self.routes.relays.contains_key(&node) {
+            self.relayed_shortages.insert(node, is_short);
+        }
+    }
+
+    /// Replaces the routes. Nodes that no longer have a relay report their condition directly.
+    pub(crate) fn replace_routes(&mut self, routes: Arc<PeerRoutes>) {
+        self.relayed_shortages
+            .retain(|node, _| routes.relays.contains_key(node));
+        self.routes = routes;
+    }
+
     /// Returns the nodes to which planned operations must not copy data. A node that is down
     /// receives nothing, so its last report must not hold up the others.
     pub(crate) fn nodes_short_of_space(&self) -> BTreeSet<NodeId> {
-        let nodes = self.disk_conditions.keys().copied();
+        let reported = self
+            .disk_conditions
+            .keys()
+            .chain(self.relayed_shortages.keys());
+        let nodes = reported
+            .copied()
+            .filter(|node| self.relayed_shortages.get(node) != Some(&false));
         nodes.filter(|node| !self.is_down(*node)).collect()
     }
 
@@ -127,10 +151,8 @@ impl NodeContext {
 
     /// Returns whether an alter or a restore must stop filling the group for lack of disk space.
     pub(crate) fn is_filling_paused(&self, id: GroupId) -> bool {
-        !self.disk_conditions.is_empty()
-            && self
-                .catalog
-                .is_filling_paused(id, &self.nodes_short_of_space())
+        self.catalog
+            .is_filling_paused(id, &self.nodes_short_of_space())
     }
 
     /// Returns whether this node must stop fetching a Raft snapshot of the group for lack of disk

@@ -79,6 +79,7 @@ pub(crate) fn to_wire(message: PeerMessage) -> pb::PeerMessage {
             from: relayed.from.0,
             to: relayed.to.0,
             again: relayed.can_relay_again,
+            short_of_space: relayed.is_short_of_space,
             message: Some(Box::new(to_wire(*relayed.message))),
         })),
     };
@@ -264,6 +265,7 @@ fn relayed_from_wire(relayed: pb::Detour) -> Result<RelayedMessage, WireError> {
         from: NodeId(relayed.from),
         to: NodeId(relayed.to),
         can_relay_again: relayed.again,
+        is_short_of_space: relayed.short_of_space,
         message: Box::new(from_wire(message)?),
     })
 }

@@ -322,15 +322,20 @@ fn message() -> impl Strategy<Value = PeerMessage> {
         }),
         admission(),
         forwarding(),
-        (forwarding(), any::<(u64, u64, bool)>()).prop_map(|(message, n)| relayed(n, message)),
+        (forwarding(), any::<(u64, u64, bool, Option<bool>)>())
+            .prop_map(|(message, n)| relayed(n, message)),
     ]
 }
 
-fn relayed((from, to, again): (u64, u64, bool), message: PeerMessage) -> PeerMessage {
+fn relayed(
+    (from, to, again, is_short_of_space): (u64, u64, bool, Option<bool>),
+    message: PeerMessage,
+) -> PeerMessage {
     PeerMessage::Relayed(RelayedMessage {
         from: NodeId(from),
         to: NodeId(to),
         can_relay_again: again,
+        is_short_of_space,
         message: Box::new(message),
     })
 }
@@ -345,8 +350,9 @@ fn relayed_admission_message_and_nested_relay_are_dropped() {
         run: 0,
         earlier_progress: 0,
     });
-    for message in [relayed((1, 2, true), hello.clone()), hello] {
-        let error = peer::from_wire(peer::to_wire(relayed((3, 2, true), message))).unwrap_err();
+    for message in [relayed((1, 2, true, None), hello.clone()), hello] {
+        let error =
+            peer::from_wire(peer::to_wire(relayed((3, 2, true, None), message))).unwrap_err();
         assert!(error.is_version_mismatch(), "{error}");
     }
 }

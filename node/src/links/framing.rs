@@ -163,6 +163,7 @@ mod tests {
             from: NodeId(1),
             to: NodeId(2),
             can_relay_again: true,
+            is_short_of_space: None,
             message: Box::new(forwarded_response(Response::Read(ReadResult::Key(
                 oversized_set(),
             )))),

@@ -211,6 +211,9 @@ impl FeatureLevel {
     /// A digest is read in pages, and a page of a scan can end with a deleted key. Same level as `CATALOG_SECTIONS`.
     pub const BOUNDED_PAGES: Self = Self::CATALOG_SECTIONS;
 
+    /// A relayed message says whether its sender is short of disk space.
+    pub const RELAYED_SPACE: Self = Self(12);
+
     /// The newest level that this release supports.
     pub const NEWEST: Self = Self::CATALOG_SECTIONS;
 

@@ -80,7 +80,11 @@ impl VariantLevels {
             }),
             PeerMessage::Relayed(relayed) => {
                 let envelope = MessageLevel {
-                    level: FeatureLevel::AGREED_TIME,
+                    level: if relayed.is_short_of_space.is_some() {
+                        FeatureLevel::RELAYED_SPACE
+                    } else {
+                        FeatureLevel::AGREED_TIME
+                    },
                     cause: ("PeerMessage", "Relayed"),
                 };
                 Ok(envelope.max(self.of_message(&relayed.message)?))

@@ -229,6 +229,8 @@ impl Membership {
                 from: node.config.node,
                 to,
                 can_relay_again: true,
+                is_short_of_space: (node.catalog.level >= FeatureLevel::RELAYED_SPACE)
+                    .then(|| node.is_short_of_space()),
                 message: Box::new(core_routing::outgoing(
                     message,
                     u64::from(node.config.core_index),
@@ -242,7 +244,7 @@ impl Membership {
     /// returns its original sender and its content. Otherwise forwards it and returns `None`.
     pub(crate) fn receive_relayed(
         &mut self,
-        node: &NodeContext,
+        node: &mut NodeContext,
         tracker: &mut RequestTracker,
         via: NodeId,
         relayed: RelayedMessage,
@@ -255,6 +257,9 @@ impl Membership {
             let message = (relayed.to, PeerMessage::Relayed(relayed));
             tracker.out.messages.push(message);
             return None;
+        }
+        if let Some(is_short) = relayed.is_short_of_space {
+            node.record_relayed_shortage(relayed.from, is_short);
         }
         let is_unknown = !node.catalog.nodes.contains_key(&relayed.from);
         if is_unknown && self.unknown_node_relays.len() < NODES_MAX {

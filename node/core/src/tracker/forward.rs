@@ -194,7 +194,7 @@ impl RequestTracker {
         for target in routes.down.difference(&node.routes.down) {
             self.waiters.expire_sent_to(*target);
         }
-        node.routes = routes;
+        node.replace_routes(routes);
     }
 
     /// Handles a waiter that got no response in time, and returns its error. If its request was

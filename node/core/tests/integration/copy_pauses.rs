@@ -13,6 +13,7 @@ use meridian_core::{Input, remaining_moves};
 use meridian_storage::Read as _;
 
 use crate::cores;
+use crate::slow_copies::with_policy_and_keys;
 use crate::three_zones::SimulatedZones;
 
 const KEYS: usize = 20;
@@ -106,6 +107,40 @@ fn node_that_is_down_does_not_pause_a_sync_split() {
     world.run(20_000);
 
     assert_eq!(world.keyspace(0), successor);
+}
+
+#[test]
+fn split_follows_the_disk_space_of_a_node_that_its_leader_reaches_only_through_a_relay() {
+    for (before, after) in [
+        (NodeCondition::DiskTight, NodeCondition::Healthy),
+        (NodeCondition::Healthy, NodeCondition::DiskTight),
+    ] {
+        let policy = Policy {
+            mode: Mode::Sync,
+            home: Some(ZoneId(1)),
+            ..Policy::default()
+        };
+        let mut world = with_policy_and_keys(policy, 1, KEYS);
+        set_condition(&mut world, 2, before);
+        world.blocked_links = [(0, 2), (2, 0)].into();
+        world.run(15_000);
+        for to in [1, 2] {
+            let (node, condition) = (cores::node_id(2), after);
+            world.input(to, Input::NodeCondition { node, condition });
+        }
+        world.run(1_000);
+
+        let successor = start_alter(&mut world, AlterAction::Split { shards: 3 });
+        world.run(30_000);
+        let has_space = after == NodeCondition::Healthy;
+        assert_eq!(world.keyspace(0) == successor, has_space, "{after:?}");
+        assert_eq!(stored_bytes(&world, 2, successor) > 0, has_space);
+
+        world.blocked_links.clear();
+        set_condition(&mut world, 2, NodeCondition::Healthy);
+        world.run(30_000);
+        assert_eq!(world.keyspace(0), successor, "{after:?}");
+    }
 }
 
 #[test]

@@ -60,17 +60,19 @@ fn message_requires_the_level_of_its_newest_nested_variant() {
 
 #[test]
 fn relayed_message_requires_the_higher_level_of_envelope_and_content() {
-    let relayed = |content| {
+    let relayed = |content, is_short_of_space| {
         PeerMessage::Relayed(RelayedMessage {
             from: generate(0),
             to: generate(1),
             can_relay_again: false,
+            is_short_of_space,
             message: Box::new(forwarded_write(content)),
         })
     };
 
-    assert_eq!(level_of(&relayed(Content::Tombstone)).0, 10);
-    assert_eq!(level_of(&relayed(Content::Clear(generate(0)))).0, 11);
+    assert_eq!(level_of(&relayed(Content::Tombstone, None)).0, 10);
+    assert_eq!(level_of(&relayed(Content::Tombstone, Some(false))).0, 12);
+    assert_eq!(level_of(&relayed(Content::Clear(generate(0)), None)).0, 11);
 }
 
 #[test]
