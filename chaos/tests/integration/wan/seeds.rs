@@ -1,5 +1,6 @@
 //! Whole simulations with the WAN faults, at seeds that reach rare combinations of events.
 
+use meridian_chaos::sim::nemesis::FaultKind;
 use meridian_chaos::sim::scenario::{RunOptions, ScenarioKind, ScenarioToggle};
 use meridian_chaos::sim::trace::TraceWriter;
 use meridian_core::catalog::Mode;
@@ -77,4 +78,18 @@ fn retried_acquisition_is_not_granted_a_lock_that_ends_in_the_same_turn() {
         ..swarm_options(4783)
     };
     assert_eq!(run(options, TraceWriter::default()).failure_line(), None);
+}
+
+#[test]
+fn replicas_converge_after_a_slow_disk_has_moved_one_in_a_run_without_wan_faults() {
+    let options = RunOptions {
+        deaths: ScenarioToggle::BySeed,
+        splits: ScenarioToggle::BySeed,
+        wan: ScenarioToggle::BySeed,
+        ..swarm_options(1_798_990_570)
+    };
+    let report = run(options, TraceWriter::default());
+
+    assert!(report.stats.faults.contains_key(&FaultKind::SlowDisk));
+    assert_eq!(report.failure_line(), None);
 }

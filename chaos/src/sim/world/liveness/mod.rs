@@ -236,24 +236,19 @@ impl World {
 
     /// Returns the node from which to read the copy of `shard` in the zone of `node`.
     ///
-    /// This is normally `node` itself. If a zone has one replica of each shard, the shards are
-    /// assigned round-robin to the zone's nodes. The cluster metadata determines the node in runs
-    /// with membership changes, with more than three nodes per zone, or with WAN faults, in which a
-    /// node that announces a restart hands over its `ack = all` replicas.
+    /// In a fixed zone of up to three nodes, every node has a replica of an `async` or `snapshot`
+    /// shard. Otherwise the cluster metadata determines the node, because replicas can move: those
+    /// of a `sync` keyspace in any run, such as away from a slow disk.
     pub(super) fn replica_node(&self, node: usize, shard: ShardId) -> usize {
-        let topology = self.scenario.topology;
-        if self.scenario.changes_members
+        let can_move = self.scenario.changes_members
             || self.scenario.has_wan_faults
-            || topology.nodes_per_zone > 3
-        {
-            return self.replica_node_in_catalog(node, shard).unwrap_or(node);
+            || self.scenario.topology.nodes_per_zone > 3
+            || self.observer.lineage().serving_policy().mode == Mode::Sync;
+        if can_move {
+            self.replica_node_in_catalog(node, shard).unwrap_or(node)
+        } else {
+            node
         }
-        if self.observer.lineage().serving_policy().mode != Mode::Sync {
-            return node;
-        }
-        let nodes = topology.nodes_of(topology.zone_of(node));
-        let offset = usize::from(shard.0).checked_rem(nodes.len()).unwrap_or(0);
-        nodes.start + offset
     }
 
     /// Returns `node` if it stores `shard` according to the newest cluster metadata, or else
@@ -262,7 +257,7 @@ impl World {
         let topology = self.scenario.topology;
         let zone = topology.zone_of(node);
         let serving = self.observer.lineage().serving();
-        // The newest catalog is tracked only in runs in which the placement can change.
+        // The newest catalog is tracked only in runs with membership changes.
         let catalog = if self.scenario.changes_members {
             Arc::clone(&self.latest_catalog)
         } else {
