@@ -93,3 +93,15 @@ fn replicas_converge_after_a_slow_disk_has_moved_one_in_a_run_without_wan_faults
     assert!(report.stats.faults.contains_key(&FaultKind::SlowDisk));
     assert_eq!(report.failure_line(), None);
 }
+
+#[test]
+fn mirror_advances_after_its_latest_pointer_was_lost_with_a_disk() {
+    let options = RunOptions {
+        mode: Mode::Snapshot,
+        deaths: ScenarioToggle::BySeed,
+        splits: ScenarioToggle::BySeed,
+        wan: ScenarioToggle::BySeed,
+        ..swarm_options(1_798_990_862)
+    };
+    assert_eq!(run(options, TraceWriter::default()).failure_line(), None);
+}

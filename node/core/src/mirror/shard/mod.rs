@@ -250,7 +250,7 @@ impl Mirrors {
         }
         let report = if let Some(partner) = node.mirror_partner((keyspace, shard)) {
             let pointer = node.load_mirror_pointer(keyspace)?;
-            mirror.follow_zone(node.now, order, pointer, !node.is_down(partner))
+            mirror.follow_zone(node.now, order, current, pointer, !node.is_down(partner))
         } else {
             mirror.set_order(order);
             mirror.report()

@@ -85,11 +85,13 @@ impl PartnerState {
 
 impl MirrorShard {
     /// Chooses the generation that a replica with a partner copies next, and returns its progress.
-    /// `offered` is the coordinator's order, and `pointer` is this node's copy of the pointer.
+    /// `offered` is the coordinator's order, and `announced` is the generation that the coordinator
+    /// serves. `pointer` is this node's copy of the pointer.
     pub(in crate::mirror) fn follow_zone(
         &mut self,
         now: Now,
         offered: Option<MirrorReceiveOrder>,
+        announced: u64,
         pointer: Option<ServedGeneration>,
         is_partner_up: bool,
     ) -> ShardMirrorReport {
@@ -99,7 +101,10 @@ impl MirrorShard {
             .partner
             .completed_at
             .is_some_and(|at| now.mono_ns < at.after_ms(NEARLY_CURRENT_MS));
-        let takes_order = !is_behind || is_stuck || is_nearly_current || self.order == offered;
+        // The coordinator waits for a replica that has its generation, even if the replica knows of
+        // a later one. The only pointer to that one may have been lost with a disk.
+        let is_awaited = !is_behind || self.newest_generation() >= announced;
+        let takes_order = is_awaited || is_stuck || is_nearly_current || self.order == offered;
         if self.is_catching_up() && !is_stuck {
             // A full copy that restarted with every new generation might never finish.
         } else if offered.is_some() && takes_order {
@@ -158,5 +163,51 @@ impl NodeContext {
         let mut replicas = mirror_replicas(&self.catalog, place, self.zone());
         let is_replica = replicas.clone().any(|node| node == self.config.node);
         replicas.find(|node| is_replica && *node != self.config.node)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use meridian_causal::VersionVector;
+
+    use super::*;
+    use crate::api::mirror::Cut;
+
+    /// Offers generation 9 to a replica that has generation 3 and has heard that 5 is served.
+    /// Returns the generation that it then receives.
+    fn received_generation(announced: u64) -> Option<u64> {
+        let mut replica = MirrorShard::default();
+        replica.state.complete.push(CompleteGeneration {
+            generation: 3,
+            view: 30,
+            cut_ms: 300,
+            source: Incarnation::from_raw(1),
+            index: 1,
+            received: VersionVector::default(),
+            bytes: 0,
+            keys: 0,
+        });
+        replica.advance_current(5);
+        let order = MirrorReceiveOrder {
+            generation: 9,
+            cut: Cut {
+                view: 90,
+                time_ms: 900,
+                pins: vec![NodeId(1)],
+            },
+        };
+
+        let report = replica.follow_zone(Now::default(), Some(order), announced, None, true);
+        report.receiving.map(|(generation, _)| generation)
+    }
+
+    #[test]
+    fn replica_follows_a_coordinator_that_has_lost_the_latest_pointer() {
+        assert_eq!(received_generation(3), Some(9));
+    }
+
+    #[test]
+    fn replica_that_the_coordinator_knows_to_be_behind_does_not_join_the_new_cut() {
+        assert_eq!(received_generation(5), None);
     }
 }
