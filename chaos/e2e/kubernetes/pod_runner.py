@@ -23,7 +23,8 @@ class RunningPod:
         self.path = f"/api/v1/namespaces/{self.pod.namespace}/pods/{self.pod.name}"
         self.container, self.address, self.starts, self.is_ready = "", "", 0, False
         self.deleted = threading.Event()
-        self.reported: Any = None
+        # The phase, and whether the pod has started and is ready.
+        self.reported = ("Pending", False, False)
 
     def live(self) -> None:
         binding = {"metadata": {"name": self.pod.name}, "target": {"name": "docker"}}

@@ -62,7 +62,8 @@ class Release:
     def uninstall(self) -> None:
         run("helm", "uninstall", "m", f"--namespace={self.namespace}")
         self.revision = 0
-        until("the pods are gone", lambda: not self.plane.get(self.namespace, "pods")["items"])
+        until("the pods are gone", lambda: self.runner.problems or not self.plane.get(self.namespace, "pods")["items"])
+        assert not self.runner.problems, "\n".join(self.runner.problems)
 
     def kubectl(self, *arguments: str, text: str | None = None) -> str:
         return run("kubectl", f"--namespace={self.namespace}", *arguments, text=text)
