@@ -1,4 +1,4 @@
-//! Opens a data directory that a release wrote. `node/tests/released/make.sh` lists its contents.
+//! Opens data directories that releases wrote. `node/tests/released/make.sh` lists their contents.
 
 use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_proto::admin::v1 as pb;
@@ -6,10 +6,30 @@ use meridian_proto::admin::v1 as pb;
 use crate::cluster::{Cluster, eventually};
 use crate::redis::RedisTestClient;
 
-const ARCHIVE: &[u8] = include_bytes!("../released/f889834.tar.zst");
-const ARCHIVE_LEVEL: u32 = 11;
+/// The data directory of one release.
+struct Archive {
+    bytes: &'static [u8],
+    level: u32,
+    /// Redis commands that read what earlier archives lack, with their replies.
+    additions: &'static [(&'static str, &'static str)],
+}
 
-/// Redis commands that read the archive's keys, with their replies.
+const LEVEL_11: Archive = Archive {
+    bytes: include_bytes!("../released/f889834.tar.zst"),
+    level: 11,
+    additions: &[],
+};
+
+const LEVEL_12: Archive = Archive {
+    bytes: include_bytes!("../released/8f4177c.tar.zst"),
+    level: 12,
+    additions: &[
+        ("select 2", "+OK"),
+        ("mget {ada}/order {ada}/total", "[1 2]"),
+    ],
+};
+
+/// Redis commands that read the keys of every archive, with their replies.
 const CONTENTS: [(&str, &str); 13] = [
     ("get plain", "value"),
     ("get deleted", "nothing"),
@@ -28,24 +48,26 @@ const CONTENTS: [(&str, &str); 13] = [
 
 /// Prepares a cluster of one node that has the released data, and waits for an operator before it
 /// raises the feature level.
-fn released_cluster() -> Cluster {
+fn released_cluster(archive: &Archive) -> Cluster {
     let cluster = Cluster::prepare(&[1], &[]);
-    cluster.set_config("redis_databases = [\"default\", \"sessions\"]\n[upgrade]\nby_hand = true");
+    cluster.set_config(
+        "redis_databases = [\"default\", \"sessions\", \"orders\"]\n[upgrade]\nby_hand = true",
+    );
 
-    let archive = zstd::decode_all(ARCHIVE).unwrap();
+    let archive = zstd::decode_all(archive.bytes).unwrap();
     tar::Archive::new(&archive[..])
         .unpack(&cluster.nodes[0].data)
         .unwrap();
     cluster
 }
 
-async fn assert_released_contents(cluster: &Cluster) {
+async fn assert_released_contents(cluster: &Cluster, archive: &Archive) {
     let mut client = RedisTestClient::connect(cluster, 0);
     client.expect("get large", &"z".repeat(200_000)).await;
     client.expect("get expiring", "value").await;
     assert_ne!(client.request("ttl expiring"), ":-1");
 
-    for (command, reply) in CONTENTS {
+    for (command, reply) in CONTENTS.iter().chain(archive.additions) {
         client.expect(command, reply).await;
     }
 }
@@ -59,11 +81,10 @@ async fn feature_level(cluster: &Cluster) -> u32 {
     status.unwrap().into_inner().level
 }
 
-#[tokio::test]
-async fn released_data_is_served_before_and_after_the_upgrade_is_finished() {
-    let mut cluster = released_cluster().start_all();
-    assert_released_contents(&cluster).await;
-    assert_eq!(feature_level(&cluster).await, ARCHIVE_LEVEL);
+async fn assert_served_before_and_after_the_upgrade(archive: &Archive) {
+    let mut cluster = released_cluster(archive).start_all();
+    assert_released_contents(&cluster, archive).await;
+    assert_eq!(feature_level(&cluster).await, archive.level);
 
     let mut admin = cluster.admin(0).await;
     eventually(async || admin.upgrade_finish(pb::UpgradeFinishRequest {}).await)
@@ -73,8 +94,18 @@ async fn released_data_is_served_before_and_after_the_upgrade_is_finished() {
     cluster.kill(0);
 
     let cluster = cluster.start_all();
-    assert_released_contents(&cluster).await;
+    assert_released_contents(&cluster, archive).await;
     cluster.expect(&[0], "new", &["value"]).await;
     assert_eq!(feature_level(&cluster).await, FeatureLevel::NEWEST.0);
     cluster.expect_no_panic();
+}
+
+#[tokio::test]
+async fn data_of_level_11_is_served_before_and_after_the_upgrade_is_finished() {
+    assert_served_before_and_after_the_upgrade(&LEVEL_11).await;
+}
+
+#[tokio::test]
+async fn data_of_level_12_is_served_before_and_after_the_upgrade_is_finished() {
+    assert_served_before_and_after_the_upgrade(&LEVEL_12).await;
 }

@@ -4,7 +4,7 @@
 #     make.sh BIN_DIR IP ARCHIVE
 #
 # BIN_DIR has `kv` and `kv-node` of a release, and IP is an unused loopback address. An archive is named after the commit of its
-# release, and is never made again: `f889834.tar.zst` is the output of this script with the binaries of commit f889834.
+# release, and is never made again. New kinds of records are added here, so an older archive lacks them.
 set -euo pipefail
 bin=$(realpath "${1:?usage: make.sh BIN_DIR IP ARCHIVE}")
 ip=${2:?usage: make.sh BIN_DIR IP ARCHIVE}
@@ -64,6 +64,8 @@ kv keyspace create sessions --conflicts newest --shards 1
 for number in 1 2 3 4; do kv -k sessions put "session/$number" "$number"; done
 kv keyspace alter sessions --shards 2 --wait 2m
 kv role create clerk
+kv keyspace create orders --hash-tags --max-size 1MiB
+echo '{"then":[{"put":"{ada}/order","value":"1"},{"put":"{ada}/total","value":"2"}]}' | kv -k orders txn -
 
 # The restart moves the records above into tables. Those below stay in the WAL of a killed node.
 stop -TERM
