@@ -1,8 +1,9 @@
 //! Writes results to standard output and messages to standard error.
 
 use std::io::{self, IsTerminal as _, Write};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use serde_json::Value;
 
 use crate::exit::Failure;
@@ -18,19 +19,16 @@ pub(crate) struct CapturedOutput(Arc<Mutex<Vec<u8>>>);
 
 impl CapturedOutput {
     pub(crate) fn clear(&self) {
-        self.0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clear();
+        self.0.lock().clear();
     }
 
     pub(crate) fn text(&self) -> String {
-        let captured = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let captured = self.0.lock();
         String::from_utf8_lossy(&captured).into_owned()
     }
 
     fn append(&self, bytes: &[u8]) {
-        let mut captured = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut captured = self.0.lock();
         let capacity_left = CAPTURED_BYTES_MAX.saturating_sub(captured.len());
         captured.extend(bytes.iter().take(capacity_left));
     }

@@ -8,10 +8,11 @@
 //! returns the change, or the watcher is woken.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering, fence};
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use meridian_core::ids::{GroupId, KeyspaceId, ShardId};
+use parking_lot::{Mutex, RwLock};
 use tokio::sync::Notify;
 
 /// The registry of this node's watchers. The threads that apply writes use it to wake the watchers
@@ -56,7 +57,7 @@ impl ChangeNotifier {
             shards,
             notify: Notify::new(),
         });
-        let mut wakers = self.wakers.write().unwrap_or_else(PoisonError::into_inner);
+        let mut wakers = self.wakers.write();
         wakers.entry(keyspace).or_default().push(Arc::clone(&waker));
         Some(WatcherRegistration {
             notifier: Arc::clone(self),
@@ -74,7 +75,7 @@ impl ChangeNotifier {
         if groups.is_empty() || self.count.load(Ordering::SeqCst) == 0 {
             return;
         }
-        let wakers = self.wakers.read().unwrap_or_else(PoisonError::into_inner);
+        let wakers = self.wakers.read();
         for group in groups {
             for waker in wakers.get(&group.keyspace).into_iter().flatten() {
                 waker.wake(group.shard);
@@ -85,7 +86,7 @@ impl ChangeNotifier {
     /// Wakes every watcher for all of its shards, because a new catalog may have moved their
     /// replicas or replaced their keyspace.
     pub(crate) fn notify_all(&self) {
-        let wakers = self.wakers.read().unwrap_or_else(PoisonError::into_inner);
+        let wakers = self.wakers.read();
         for waker in wakers.values().flatten() {
             waker.shards.iter().for_each(|shard| waker.wake(*shard));
         }
@@ -97,7 +98,7 @@ impl WatcherState {
         if !self.shards.contains(&shard) {
             return;
         }
-        let mut changed = self.changed.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut changed = self.changed.lock();
         changed.insert(shard);
         self.notify.notify_one();
     }
@@ -107,7 +108,7 @@ impl WatcherRegistration {
     /// Returns and clears the set of changed shards, without waiting.
     pub(crate) fn take_changed(&self) -> BTreeSet<ShardId> {
         let changed = &self.waker.changed;
-        std::mem::take(&mut *changed.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut *changed.lock())
     }
 
     /// Waits until at least one shard has changed, then returns and clears the set of changed
@@ -126,11 +127,7 @@ impl WatcherRegistration {
 
 impl Drop for WatcherRegistration {
     fn drop(&mut self) {
-        let mut wakers = self
-            .notifier
-            .wakers
-            .write()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut wakers = self.notifier.wakers.write();
         if let Some(registered) = wakers.get_mut(&self.keyspace) {
             registered.retain(|waker| !Arc::ptr_eq(waker, &self.waker));
             if registered.is_empty() {

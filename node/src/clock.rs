@@ -6,7 +6,6 @@
 //! without blocking. See `docs/internals/clocks.md`.
 
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use az::SaturatingAs;
@@ -15,6 +14,7 @@ use meridian_core::ids::NodeId;
 use meridian_core::time::clock_sample::ClockReport;
 use meridian_core::time::cluster_clock::{AgreedClock, CLOCK_SKEW_MS_MAX, ClusterClock};
 use meridian_core::time::op_id_clock::OpIdClock;
+use parking_lot::Mutex;
 use rustix::time::{ClockId, clock_gettime};
 use tokio::sync::watch;
 
@@ -84,7 +84,7 @@ impl Clock {
 
     /// Updates the set of nodes that belong to the cluster.
     pub(crate) fn set_members(&self, nodes: impl IntoIterator<Item = NodeId>) {
-        let mut cluster = self.cluster.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cluster = self.cluster.lock();
         cluster.set_nodes(nodes);
     }
 
@@ -165,7 +165,7 @@ impl Clock {
     /// Returns the clock report that this node sends to its peers.
     pub(crate) fn report(&self) -> PeerClockReport {
         PeerClockReport {
-            cluster: self.lock_cluster().report(read_system_clocks()),
+            cluster: self.cluster.lock().report(read_system_clocks()),
             stamp_ms: self.op_id_clock().seen_ms(self.now()),
         }
     }
@@ -174,7 +174,8 @@ impl Clock {
     pub(crate) fn receive_report(&self, from: NodeId, report: PeerClockReport) {
         self.observe_stamp(report.stamp_ms);
         let is_first_report =
-            self.lock_cluster()
+            self.cluster
+                .lock()
                 .record_report(read_system_clocks().mono_ns, from, report.cluster);
         if is_first_report {
             self.recompute();
@@ -186,7 +187,7 @@ impl Clock {
     /// arrives.
     pub(crate) fn recompute(&self) {
         let before = self.stamp_ms();
-        let mut cluster = self.lock_cluster();
+        let mut cluster = self.cluster.lock();
         let system = read_system_clocks();
         let agreed = cluster.update(system);
         let [since_boot_ms, since_start_ms] =
@@ -207,7 +208,7 @@ impl Clock {
     /// Returns, for each node whose clock is known, by how many milliseconds that clock is ahead of
     /// the time that the nodes agree on.
     pub(crate) fn ahead_ms(&self) -> Vec<(NodeId, i64)> {
-        self.lock_cluster().ahead_ms().collect()
+        self.cluster.lock().ahead_ms().collect()
     }
 
     /// Returns the nodes whose clock skew is large enough to report to operators, each with the
@@ -216,10 +217,6 @@ impl Clock {
         let mut skewed = self.ahead_ms();
         skewed.retain(|(_, ahead_ms)| ahead_ms.unsigned_abs() > CLOCK_SKEW_MS_MAX);
         skewed
-    }
-
-    fn lock_cluster(&self) -> MutexGuard<'_, ClusterClock> {
-        self.cluster.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -4,12 +4,12 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use az::SaturatingAs;
 use meridian_core::api::disk_speed::DiskSpeed;
 use meridian_core::ids::NodeId;
+use parking_lot::Mutex;
 
 /// Age after which a peer's report is dropped, because that peer cannot lead instead of this node.
 const REPORT_AGE_MAX: Duration = Duration::from_secs(5);
@@ -44,12 +44,12 @@ impl DiskLatency {
             is_in_own_zone,
             received_at: Instant::now(),
         };
-        self.state().peers.insert(node, report);
+        self.state.lock().peers.insert(node, report);
     }
 
     /// Records one of this node's fsyncs. Returns whether [`Self::is_slow`] has changed.
     pub(crate) fn record_own(&self, duration: Duration) -> bool {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state
             .peers
             .retain(|_, report| report.received_at.elapsed() < REPORT_AGE_MAX);
@@ -70,7 +70,7 @@ impl DiskLatency {
 
     /// Returns the typical duration of this node's fsyncs, once it is known.
     pub(crate) fn sync_us(&self) -> Option<u64> {
-        self.state().own.sync_us()
+        self.state.lock().own.sync_us()
     }
 
     /// Returns whether this node's disk is much slower than those of its peers.
@@ -80,7 +80,13 @@ impl DiskLatency {
 
     /// Returns whether the disk is slow, and other nodes of the zone can serve this node's clients.
     pub(crate) fn has_faster_neighbors(&self) -> bool {
-        self.is_slow() && self.state().peers.values().any(|peer| peer.is_in_own_zone)
+        self.is_slow()
+            && self
+                .state
+                .lock()
+                .peers
+                .values()
+                .any(|peer| peer.is_in_own_zone)
     }
 
     /// Returns the typical duration of this node's fsyncs while its disk is slow.
@@ -95,10 +101,6 @@ impl DiskLatency {
     /// Returns whether an fsync has been running for several seconds.
     pub(crate) fn is_stalled(&self) -> bool {
         self.is_stalled.load(Ordering::Relaxed)
-    }
-
-    fn state(&self) -> MutexGuard<'_, Measurements> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use meridian_causal::ZoneId;
 use meridian_core::api::node_condition::NodeCondition;
@@ -14,6 +14,7 @@ use meridian_core::catalog::feature_level::VersionAnnouncement;
 use meridian_core::catalog::users::Users;
 use meridian_core::ids::{GroupId, KeyspaceId, NodeId, ShardId};
 use meridian_proto::kv::v1 as kv;
+use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 
 use crate::access_rules::{AccessRules, ClusterPolicy};
@@ -259,7 +260,7 @@ impl NodeState {
     }
 
     pub(crate) fn set_leader(&self, group: GroupId, leader: Option<NodeId>, term: u64) {
-        let mut leaders = self.leaders.write().unwrap_or_else(PoisonError::into_inner);
+        let mut leaders = self.leaders.write();
         let won = GroupLeader {
             node: self.node,
             term,
@@ -276,16 +277,13 @@ impl NodeState {
 
     /// Returns the leader of every Raft group whose leader this node knows.
     pub(crate) fn leaders(&self) -> BTreeMap<GroupId, GroupLeader> {
-        self.leaders
-            .read()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.leaders.read().clone()
     }
 
     /// Returns the leader, if it is known, of the Raft group that serves `shard` for clients in
     /// this node's zone.
     pub(crate) fn leader_of(&self, keyspace: KeyspaceId, shard: ShardId) -> Option<NodeId> {
-        let leaders = self.leaders.read().unwrap_or_else(PoisonError::into_inner);
+        let leaders = self.leaders.read();
         let zone = self
             .catalog()
             .keyspaces
@@ -308,21 +306,13 @@ impl NodeState {
     }
 
     pub(crate) fn record_config_mismatch(&self, mismatch: String) {
-        self.config_mismatches
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .insert(mismatch);
+        self.config_mismatches.lock().insert(mismatch);
     }
 
     /// Returns the differences that were found between this node's cluster file and the cluster's
     /// actual metadata.
     pub(crate) fn config_mismatches(&self) -> Vec<String> {
-        self.config_mismatches
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .iter()
-            .cloned()
-            .collect()
+        self.config_mismatches.lock().iter().cloned().collect()
     }
 
     pub(crate) fn begin_bootstrap(&self) {
@@ -375,7 +365,7 @@ impl NodeState {
     }
 
     pub(crate) fn set_disk_condition(&self, condition: NodeCondition) {
-        *self.disk.lock().unwrap_or_else(PoisonError::into_inner) = condition;
+        *self.disk.lock() = condition;
     }
 
     pub(crate) fn set_kept_free_bytes(&self, bytes: u64) {
@@ -402,7 +392,7 @@ impl NodeState {
         if self.stalled_cores.load(Ordering::Acquire) > 0 {
             return NodeCondition::DiskFull;
         }
-        *self.disk.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.disk.lock()
     }
 
     /// Returns whether this node is healthy, short of disk space, stopping or damaged. The result

@@ -7,13 +7,13 @@
 //! Memory is bounded by one timestamp per node of the cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use meridian_causal::ZoneId;
 use meridian_core::catalog::Catalog;
 use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_core::ids::NodeId;
+use parking_lot::{Mutex, MutexGuard};
 
 /// A peer that sends nothing for this long has missed several heartbeats, and is considered
 /// partitioned or down.
@@ -126,7 +126,7 @@ impl Reachability {
     }
 
     fn contacts(&self) -> MutexGuard<'_, BTreeMap<NodeId, PeerContact>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

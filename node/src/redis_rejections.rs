@@ -6,10 +6,10 @@
 //! Memory bound: one entry for each configured database and [`Cause`].
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use az::SaturatingAs;
 use meridian_proto::admin::v1 as pb;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::limits::{REDIS_REJECTION_REPORT_TIME, REDIS_REJECTIONS_REPORTED_MAX};
@@ -114,7 +114,7 @@ pub(crate) struct RedisRejections(Mutex<BTreeMap<(String, Cause), Entry>>);
 impl RedisRejections {
     /// Counts a rejection, and logs it at a limited rate. `detail` must not contain keys or values.
     pub(crate) fn record(&self, keyspace: &str, cause: Cause, command: &'static str, detail: &str) {
-        let (mut entries, now) = (self.lock(), Instant::now());
+        let (mut entries, now) = (self.0.lock(), Instant::now());
         let new = || Entry {
             count: 0,
             last_command: command,
@@ -145,7 +145,7 @@ impl RedisRejections {
     /// Returns the recent rejections, the latest first. Subscriptions to notifications count as recent while
     /// `has_subscribers` is set.
     pub(crate) fn report(&self, has_subscribers: bool) -> Vec<pb::RedisRejection> {
-        let entries = self.lock();
+        let entries = self.0.lock();
         let recent = entries.iter().filter(|((_, cause), entry)| {
             entry.last_time.elapsed() < REDIS_REJECTION_REPORT_TIME
                 || (has_subscribers && *cause == Cause::NOTIFICATIONS)
@@ -163,10 +163,6 @@ impl RedisRejections {
         report.sort_by_key(|rejection| rejection.age_ms);
         report.truncate(REDIS_REJECTIONS_REPORTED_MAX);
         report
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<(String, Cause), Entry>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

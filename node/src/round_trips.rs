@@ -4,12 +4,12 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use az::SaturatingAs;
 use meridian_causal::ZoneId;
 use meridian_core::limits::ROUND_TRIP_MS_MAX;
+use parking_lot::Mutex;
 
 /// The number of samples whose minimum is a zone's round trip. Load and new connections only ever add
 /// time, so one short sample disproves the longer ones.
@@ -43,7 +43,7 @@ impl RoundTrips {
     /// Records one round of measurements. A zone without a sample keeps its last round trip, because
     /// its messages may still be relayed. Zones that `exists` rejects are forgotten.
     pub(crate) fn record(&self, samples: Vec<(ZoneId, Duration)>, exists: impl Fn(ZoneId) -> bool) {
-        let (mut zones, now) = (self.zones(), Instant::now());
+        let (mut zones, now) = (self.zones.lock(), Instant::now());
         for (zone, sample) in samples {
             let known = zones.entry(zone).or_insert(ZoneSamples {
                 recent: VecDeque::new(),
@@ -77,15 +77,11 @@ impl RoundTrips {
     }
 
     fn select(&self, is_wanted: impl Fn(&ZoneSamples) -> bool) -> Vec<(ZoneId, Duration)> {
-        let zones = self.zones();
+        let zones = self.zones.lock();
         let wanted = zones.iter().filter(|(_, samples)| is_wanted(samples));
         wanted
             .filter_map(|(zone, samples)| Some((*zone, samples.estimate()?)))
             .collect()
-    }
-
-    fn zones(&self) -> MutexGuard<'_, BTreeMap<ZoneId, ZoneSamples>> {
-        self.zones.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

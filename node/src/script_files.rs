@@ -9,12 +9,13 @@ use std::fmt::Write as _;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::SystemTime;
 
 use bytes::Bytes;
 use meridian_proto::peer::v1::scripts_request::Action;
+use parking_lot::Mutex;
 use sha1::{Digest as _, Sha1};
 
 use crate::limits::{REDIS_SCRIPT_FILES_BYTES_MAX, REDIS_SCRIPT_FILES_MAX};
@@ -84,7 +85,7 @@ impl ScriptFiles {
     }
 
     fn execute_blocking(&self, action: &Action) -> io::Result<Option<Bytes>> {
-        let mut usage = self.usage.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut usage = self.usage.lock();
         match action {
             Action::Fetch(name) => return self.read(name),
             Action::Store(text) => self.store(text, &mut usage)?,

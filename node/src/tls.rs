@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use meridian_tls::{
     CertReloader, Credentials, Dialer, HandshakeError, Identity, ReloadOutcome, Role, TlsError,
 };
+use parking_lot::Mutex;
 use tokio::time::{MissedTickBehavior, interval};
 
 use crate::config::{NodeConfig, TlsMode};
@@ -99,18 +100,12 @@ impl NodeTls {
     /// Returns why the certificate on disk is not in use or would be rejected by peers. Returns an
     /// empty string if there is no problem.
     pub(crate) fn cert_error(&self) -> String {
-        let error = self
-            .cert_error
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let error = self.cert_error.lock();
         error.clone()
     }
 
     fn set_cert_error(&self, error: String) {
-        *self
-            .cert_error
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner) = error;
+        *self.cert_error.lock() = error;
     }
 
     /// Returns whether peers reject the certificate as expired.
@@ -123,10 +118,7 @@ impl NodeTls {
 
     /// Records an attempt to connect to `peer`. `error` is set if its TLS handshake has failed.
     pub(crate) fn record_dial(&self, peer: &str, error: Option<HandshakeError>) {
-        let mut rejected = self
-            .rejected_peers
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut rejected = self.rejected_peers.lock();
         match error {
             Some(HandshakeError::Expired) => {
                 rejected.insert(peer.to_owned(), "has expired or is not valid yet")
@@ -140,10 +132,7 @@ impl NodeTls {
 
     /// Returns what is wrong with the certificate of `peer`, or an empty string.
     pub(crate) fn peer_cert_problem(&self, peer: &str) -> &'static str {
-        let rejected = self
-            .rejected_peers
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let rejected = self.rejected_peers.lock();
         rejected.get(peer).copied().unwrap_or_default()
     }
 

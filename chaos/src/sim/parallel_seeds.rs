@@ -4,12 +4,12 @@
 //! which seed to run next.
 
 use std::collections::BTreeMap;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use meridian_core::api::inputs_outputs::CrashPoint;
+use parking_lot::Mutex;
 
 use crate::sim::nemesis::FaultKind;
 use crate::sim::rng::SEC;
@@ -84,18 +84,14 @@ pub fn run_seeds(
                     if limits.stop_on_failure && report.violation.is_some() {
                         stopped.store(true, Ordering::Relaxed);
                     }
-                    let mut totals = totals
-                        .lock()
-                        .unwrap_or_else(std::sync::PoisonError::into_inner);
+                    let mut totals = totals.lock();
                     totals.add(&report, elapsed);
                     progress(&totals);
                 }
             });
         }
     });
-    totals
-        .into_inner()
-        .unwrap_or_else(std::sync::PoisonError::into_inner)
+    totals.into_inner()
 }
 
 /// Returns the CPU time of the current thread. Unlike wall-clock time, it does not make the

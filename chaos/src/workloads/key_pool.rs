@@ -3,8 +3,8 @@
 //! them stay short.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use rand::rngs::SmallRng;
 
 use crate::sim::rng::RandomDraws;
@@ -47,7 +47,7 @@ impl KeyPool {
     /// Picks a random key from the pool. If `is_write` is set, counts a write to that key; after
     /// `WRITES_MAX` writes, a new key replaces it.
     pub(super) fn pick_key(&self, rng: &mut SmallRng, is_write: bool) -> u64 {
-        let mut active = self.active.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut active = self.active.lock();
         let index = rng.index(active.keys.len());
         let next = active.next_key;
         let Some((key, writes)) = active.keys.get_mut(index) else {

@@ -1,12 +1,13 @@
 //! The state that all clients of a workload share: the connections to the cluster, the clock, the
 //! key prefix and the stop flag.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use az::SaturatingAs;
 use meridian_client::{Client, Effect, Error, Versions};
+use parking_lot::Mutex;
 
 use crate::histories::operation_sample::OperationSample;
 use crate::serializability::OperationStatus;
@@ -156,13 +157,12 @@ impl WorkloadSession {
             conflict: matches!(outcome, Ok(true)),
             error: outcome.err().map(|error| error.reason().to_owned()),
         };
-        let samples = self.samples.lock();
-        samples.unwrap_or_else(PoisonError::into_inner).push(sample);
+        self.samples.lock().push(sample);
     }
 
     /// Returns the number of operations that have completed so far, and how many of them failed.
     pub fn completed_and_failed(&self) -> (usize, usize) {
-        let samples = self.samples.lock().unwrap_or_else(PoisonError::into_inner);
+        let samples = self.samples.lock();
         let failed = samples.iter().filter(|sample| sample.error.is_some());
         (samples.len(), failed.count())
     }
@@ -170,8 +170,7 @@ impl WorkloadSession {
     /// Returns the latency and result of every operation recorded so far, including those of the
     /// sessions that are related to this one through `fork`.
     pub fn samples(&self) -> Vec<OperationSample> {
-        let samples = self.samples.lock();
-        samples.unwrap_or_else(PoisonError::into_inner).clone()
+        self.samples.lock().clone()
     }
 
     /// Enforces the rate limit: waits until a client whose last operation started at `start_ns` may
@@ -218,20 +217,14 @@ impl WorkloadSession {
     /// Records a response that cannot be represented in a history, and stops the workload. Such a
     /// response is a violation in itself.
     pub fn record_anomaly(&self, message: String) {
-        self.anomalies
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .push(message);
+        self.anomalies.lock().push(message);
         self.stop();
     }
 
     /// Returns the descriptions of all invalid responses seen so far, such as a value that no
     /// client wrote.
     pub fn anomalies(&self) -> Vec<String> {
-        self.anomalies
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.anomalies.lock().clone()
     }
 
     /// Returns the value of a key, or `None` if it has none. Siblings are recorded as an anomaly,

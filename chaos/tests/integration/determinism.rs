@@ -4,12 +4,13 @@
 //! A trace contains every event with its time, and a hash of every message.
 
 use std::io::Write;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use meridian_chaos::sim::run::run;
 use meridian_chaos::sim::scenario::{RunOptions, ScenarioKind, ScenarioToggle, Topology};
 use meridian_chaos::sim::trace::TraceWriter;
 use meridian_core::config::InjectedBugs;
+use parking_lot::Mutex;
 
 /// An in-memory trace output that remains readable after the `TraceWriter` that wrote to it is dropped.
 #[derive(Clone, Default)]
@@ -17,10 +18,7 @@ struct SharedBuffer(Arc<Mutex<Vec<u8>>>);
 
 impl Write for SharedBuffer {
     fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
-        self.0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .extend_from_slice(bytes);
+        self.0.lock().extend_from_slice(bytes);
         Ok(bytes.len())
     }
 
@@ -53,11 +51,7 @@ fn record_trace(seed: u64, alters: ScenarioToggle, topology: Topology) -> Vec<u8
         TraceWriter::with_writer(Box::new(buffer.clone()), false),
     );
     assert!(report.violation.is_none(), "{:?}", report.violation);
-    let bytes = buffer
-        .0
-        .lock()
-        .unwrap_or_else(PoisonError::into_inner)
-        .clone();
+    let bytes = buffer.0.lock().clone();
     assert!(bytes.len() > 100_000, "a trace of {} bytes", bytes.len());
     bytes
 }

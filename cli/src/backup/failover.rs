@@ -1,10 +1,10 @@
 //! Retries a request on one node of a zone after another.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use meridian_client::{Effect, Error, reason};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// Delay before a failed request is retried on the next node.
@@ -33,7 +33,11 @@ impl Failover {
     {
         let deadline = Instant::now() + timeout;
         let preferred = preferred % node_count().max(1);
-        let mut index = *self.last_served_by().get(&preferred).unwrap_or(&preferred);
+        let mut index = *self
+            .last_served_by
+            .lock()
+            .get(&preferred)
+            .unwrap_or(&preferred);
         let mut first_unknown = None;
         let mut without_keyspace = BTreeSet::new();
 
@@ -42,7 +46,7 @@ impl Failover {
             index %= count;
             let error = match call(index).await {
                 Ok(response) => {
-                    self.last_served_by().insert(preferred, index);
+                    self.last_served_by.lock().insert(preferred, index);
                     return Ok(response);
                 }
                 Err(error) => error,
@@ -73,12 +77,6 @@ impl Failover {
             index += 1;
             tokio::time::sleep(RETRY_DELAY).await;
         }
-    }
-
-    fn last_served_by(&self) -> MutexGuard<'_, BTreeMap<usize, usize>> {
-        self.last_served_by
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -12,11 +12,12 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, LazyLock, Mutex, PoisonError};
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use argon2::password_hash::{PasswordHash, PasswordHasher as _, PasswordVerifier as _, SaltString};
 use argon2::{Algorithm, Argon2, Params, Version};
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 use crate::convert::ApiError;
@@ -102,7 +103,7 @@ impl VerificationCache {
     }
 
     fn lookup(&self, fingerprint: Option<[u8; blake3::OUT_LEN]>) -> Option<bool> {
-        let results = self.results.lock().unwrap_or_else(PoisonError::into_inner);
+        let results = self.results.lock();
         results.get(&fingerprint?).copied()
     }
 
@@ -110,7 +111,7 @@ impl VerificationCache {
         let Some(fingerprint) = fingerprint else {
             return;
         };
-        let mut results = self.results.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut results = self.results.lock();
         if results.len() >= CACHED_RESULTS_MAX {
             results.clear();
         }
@@ -284,7 +285,7 @@ impl PasswordService {
     }
 
     fn failure_count(&self, name: String, from: IpAddr) -> FailureCount {
-        let mut counts = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counts = self.failures.lock();
         if counts.len() >= FAILURE_COUNTS_MAX {
             counts.retain(|_, failures| Arc::strong_count(failures) > 1);
         }

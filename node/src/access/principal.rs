@@ -1,11 +1,12 @@
 //! Principals: callers together with their permissions under the current users and roles.
 
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use meridian_core::catalog::grant_policy::GrantPolicy;
 use meridian_core::catalog::users::{Permission, User, Users};
 use meridian_tls::{Identity, Role};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::authorize::{Permissions, RolePermissions};
@@ -67,7 +68,7 @@ impl Principal {
         let rules = directory.rules.borrow().clone();
         let version = (rules.users.revision, rules.policy);
 
-        let mut cached = cached.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cached = cached.lock();
         if let Some((cached_version, permissions)) = &*cached
             && *cached_version == version
         {

@@ -6,10 +6,10 @@
 
 use std::collections::HashMap;
 use std::io;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::FutureExt as _;
+use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::{sleep, timeout};
 
@@ -41,7 +41,7 @@ impl UnclaimedConnections {
             .and_then(|ticket| {
                 // Respond under the lock, because the link may claim the connection right afterwards. The
                 // first byte on a socket always fits into its buffer.
-                let mut connections = self.lock();
+                let mut connections = self.0.lock();
                 let response = respond(&mut connection).now_or_never();
                 response.unwrap_or_else(|| Err(io::ErrorKind::WouldBlock.into()))?;
                 connections.insert(ticket, connection);
@@ -50,7 +50,7 @@ impl UnclaimedConnections {
         match held {
             Ok(ticket) => {
                 sleep(TIMEOUT).await;
-                self.lock().remove(&ticket);
+                self.0.lock().remove(&ticket);
             }
             Err(error) => tracing::debug!(%error, "closed a framed connection during its preface"),
         }
@@ -58,12 +58,8 @@ impl UnclaimedConnections {
 
     /// Returns the connection that has presented `ticket`, provided that `caller` opened it.
     pub(crate) fn claim(&self, ticket: &[u8], caller: &Caller) -> Option<Connection> {
-        let connection = self.lock().remove(ticket)?;
+        let connection = self.0.lock().remove(ticket)?;
         (connection.remote().caller == *caller).then_some(connection)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HashMap<Ticket, Connection>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -10,10 +10,11 @@
 
 use std::io;
 use std::process::Stdio;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use meridian_core::catalog::users::Permission;
+use parking_lot::{Mutex, MutexGuard};
 use serde_json::{Value, json};
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::process::Command;
@@ -136,7 +137,7 @@ impl BackupRehearsal {
     }
 
     fn lock_last_run(&self) -> MutexGuard<'_, RehearsalRun> {
-        self.last_run.lock().unwrap_or_else(PoisonError::into_inner)
+        self.last_run.lock()
     }
 }
 

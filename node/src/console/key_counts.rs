@@ -7,11 +7,11 @@
 //! Memory bound: one cached count per existing keyspace.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
 use meridian_core::ids::NodeId;
 use meridian_proto::admin::v1 as pb;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use super::status_cache::{NodeStatusReport, ReportsByNode};
@@ -53,7 +53,7 @@ impl KeyCountCache {
             written: complete.iter().map(|(_, count)| count.written).sum(),
         };
         let current = (!complete.is_empty()).then_some((Instant::now(), current));
-        let mut cache = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cache = self.0.lock();
         if cache.len() > topology.keyspaces.len() {
             cache.retain(|id, _| topology.keyspaces.iter().any(|one| one.id == *id));
         }

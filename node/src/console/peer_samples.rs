@@ -4,11 +4,11 @@
 //! Invariant: at most one hour is kept for each current member.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use meridian_core::ids::NodeId;
 use meridian_proto::peer::v1::{HistoryRequest, HistoryResponse, Sample};
+use parking_lot::Mutex;
 use prost::Message as _;
 
 use crate::core_client::CoreClient;
@@ -46,14 +46,15 @@ impl PeerSamples {
                 self.record(node, &history.samples);
             }
             let catalog = calls.shared.catalog();
-            self.lock()
+            self.0
+                .lock()
                 .retain(|node, _| catalog.nodes.contains_key(node));
         }
     }
 
     /// Stores `samples`, which replace those of the same and later steps.
     pub(super) fn record(&self, node: NodeId, samples: &[Sample]) {
-        let mut all = self.lock();
+        let mut all = self.0.lock();
         let copied = all.entry(node).or_default();
         for sample in samples {
             let is_outdated = |(step, _): &mut (u64, _)| *step >= sample.step;
@@ -66,7 +67,7 @@ impl PeerSamples {
 
     /// Returns the copied samples of `node`, if there are any.
     pub(super) fn history_of(&self, node: NodeId) -> Option<HistoryResponse> {
-        let all = self.lock();
+        let all = self.0.lock();
         let copied = all.get(&node).filter(|copied| !copied.is_empty())?.iter();
         Some(HistoryResponse {
             samples: copied
@@ -74,10 +75,6 @@ impl PeerSamples {
                 .collect(),
             ..HistoryResponse::default()
         })
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, EncodedSamples>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -8,10 +8,11 @@
 
 use std::collections::VecDeque;
 use std::fmt::Write as _;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::{HeaderMap, header};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::access::Principal;
@@ -126,12 +127,12 @@ impl ConsoleSessions {
         principal: Principal,
         certified_until: Option<Instant>,
     ) -> String {
-        let session = store_session(&mut self.lock_tables().links, principal, certified_until);
+        let session = store_session(&mut self.tables.lock().links, principal, certified_until);
         format!("{}/#open={}", self.base_url, session.id)
     }
 
     pub(super) fn redeem_link(&self, link: &str) -> Option<ConsoleSession> {
-        let mut tables = self.lock_tables();
+        let mut tables = self.tables.lock();
         let id = blake3::hash(link.as_bytes());
         let index = tables
             .links
@@ -153,12 +154,13 @@ impl ConsoleSessions {
         principal: Principal,
         certified_until: Option<Instant>,
     ) -> ConsoleSession {
-        store_session(&mut self.lock_tables().sessions, principal, certified_until)
+        store_session(&mut self.tables.lock().sessions, principal, certified_until)
     }
 
     pub(super) fn end(&self, id: &str) {
         let id = blake3::hash(id.as_bytes());
-        self.lock_tables()
+        self.tables
+            .lock()
             .sessions
             .retain(|stored| stored.id_hash != id);
     }
@@ -169,7 +171,7 @@ impl ConsoleSessions {
         let id = self.session_id_from(headers)?;
         let token = headers.get(TOKEN_HEADER)?.to_str().ok()?;
         let (id_hash, token_hash) = (blake3::hash(id.as_bytes()), blake3::hash(token.as_bytes()));
-        let mut tables = self.lock_tables();
+        let mut tables = self.tables.lock();
         tables.sessions.retain(StoredSession::is_valid);
         let mut sessions = tables.sessions.iter_mut();
         let stored =
@@ -204,10 +206,6 @@ impl ConsoleSessions {
             "{}={id}; HttpOnly; SameSite=Strict; Path=/{secure}",
             self.cookie_name
         )
-    }
-
-    fn lock_tables(&self) -> MutexGuard<'_, SessionTables> {
-        self.tables.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -9,11 +9,12 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::os::unix::fs::FileExt as _;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Instant;
 
 use meridian_core::api::peer_message::PeerMessage;
 use meridian_core::ids::{GroupId, NodeId};
+use parking_lot::Mutex;
 use raft::eraftpb::MessageType;
 
 use super::InboxDepth;
@@ -37,13 +38,13 @@ impl LastHeartbeats {
                 MessageType::MsgHeartbeat | MessageType::MsgHeartbeatResponse
             )
         {
-            self.lock().insert((node, *group), (0, sent.clone()));
+            self.0.lock().insert((node, *group), (0, sent.clone()));
         }
     }
 
     /// Counts one of the core's ticks, and forgets the groups in which it has stopped sending.
     pub(super) fn tick(&self) {
-        self.lock().retain(|_, (age, _)| {
+        self.0.lock().retain(|_, (age, _)| {
             *age += 1;
             *age < HEARTBEAT_REPLAY_AGE_TICKS
         });
@@ -51,14 +52,10 @@ impl LastHeartbeats {
 
     fn by_node(&self) -> BTreeMap<NodeId, Vec<PeerMessage>> {
         let mut messages: BTreeMap<NodeId, Vec<PeerMessage>> = BTreeMap::new();
-        for ((node, _), (_, message)) in &*self.lock() {
+        for ((node, _), (_, message)) in &*self.0.lock() {
             messages.entry(*node).or_default().push(message.clone());
         }
         messages
-    }
-
-    fn lock(&self) -> MutexGuard<'_, SentHeartbeats> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -2,7 +2,7 @@
 //! batches, and the task that encodes the responses drains it. All responses that are ready at that
 //! point are sent in one message.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
@@ -10,6 +10,7 @@ use meridian_causal::OpId;
 use meridian_core::Error;
 use meridian_core::api::request::{ReadLevel, Response};
 use meridian_core::ids::{KeyspaceId, NodeId, ShardId};
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::access::Authorized;
@@ -126,7 +127,7 @@ impl ResponseQueue {
     /// Adds a completed request. Returns `true` if the queue was empty, in which case the caller
     /// must call [`ResponseQueue::wake`] after it has added the rest of its batch.
     pub(crate) fn push(&self, completion: CompletedRequest) -> bool {
-        let mut ready = self.ready.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut ready = self.ready.lock();
         ready.push(completion);
         ready.len() == 1
     }
@@ -155,7 +156,7 @@ impl ResponseQueue {
 
     /// Takes all entries without waiting.
     pub(crate) fn take_ready(&self) -> Vec<CompletedRequest> {
-        std::mem::take(&mut *self.ready.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut *self.ready.lock())
     }
 }
 

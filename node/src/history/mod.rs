@@ -18,11 +18,11 @@ mod request_stats;
 pub(crate) mod traffic;
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
 use meridian_core::ids::KeyspaceId;
 use meridian_proto::peer::v1::{HistoryResponse, Sample, Traffic};
+use parking_lot::{Mutex, MutexGuard};
 use prost::Message as _;
 
 use crate::limits::HISTORY_BYTES_MAX;
@@ -121,7 +121,7 @@ impl ConsoleHistory {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }
 
 #[cfg(test)]

@@ -2,12 +2,13 @@
 //! back to plain text if the peer has no TLS and the TLS mode allows it.
 
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_proto::peer::v1::Frame;
 use meridian_proto::peer::v1::frame::Frame as Body;
 use meridian_tls::{Dialer, HandshakeError, connector};
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tonic::Status;
 use tonic::transport::{Channel, Endpoint};
@@ -110,7 +111,7 @@ where
 {
     let slot = Arc::new(Mutex::new(Some(stream)));
     let connector = connector(move |_authority| {
-        let stream = slot.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let stream = slot.lock().take();
         async { stream.ok_or_else(|| io::Error::from(io::ErrorKind::NotConnected)) }
     });
     let connected = endpoint.connect_with_connector(connector).await;

@@ -5,7 +5,7 @@
 //! data link can tolerate any delay that queueing causes.
 
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -16,6 +16,7 @@ use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_proto::peer::v1::frame::Frame as Body;
 use meridian_proto::peer::v1::peer_client::PeerClient;
 use meridian_proto::peer::v1::{Batch, Delivered, Frame, Handshake};
+use parking_lot::{Mutex, MutexGuard};
 use prost::Message as _;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
@@ -81,7 +82,7 @@ impl DataLink {
     }
 
     pub(super) fn tracker(&self) -> MutexGuard<'_, DeliveryTracker> {
-        self.tracker.lock().unwrap_or_else(PoisonError::into_inner)
+        self.tracker.lock()
     }
 
     /// Queues messages, and returns the number that were dropped because the queue was full.

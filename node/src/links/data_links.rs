@@ -1,10 +1,11 @@
 //! Distributes the messages for a node in another zone among its main link and its two data links.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use meridian_causal::ZoneId;
 use meridian_core::api::peer_message::PeerMessage;
 use meridian_core::api::traffic_class::{TrafficClass, TrafficClassifier};
+use parking_lot::Mutex;
 
 use super::data_link::{DataLink, LinkContext};
 
@@ -44,10 +45,7 @@ impl PeerDataLinks {
         if !self.context.has_data_links() {
             return messages;
         }
-        let mut classifier = self
-            .classifier
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut classifier = self.classifier.lock();
         let (now_ns, large_since_ns) = (
             self.context.node.clock.mono_ns(),
             self.large.tracker().oldest_ns(),
@@ -70,18 +68,12 @@ impl PeerDataLinks {
     }
 
     pub(super) fn record_inbound_delay(&self, now_ns: u64, delay_ms: u64) {
-        *self
-            .inbound_report
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner) = (delay_ms, now_ns);
+        *self.inbound_report.lock() = (delay_ms, now_ns);
     }
 
     /// Returns the delay of the peer's bulk messages, or 0 if the peer has stopped reporting.
     pub(super) fn inbound_delay_ms(&self, now_ns: u64) -> u64 {
-        let (delay_ms, at_ns) = *self
-            .inbound_report
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let (delay_ms, at_ns) = *self.inbound_report.lock();
         if now_ns < at_ns + REPORT_VALID_NS {
             delay_ms
         } else {

@@ -10,10 +10,10 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
 use meridian_causal::ZoneId;
+use parking_lot::RwLock;
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
 
@@ -147,7 +147,7 @@ impl FaultInjector {
             self.update(zones, LinkFaultSettings::heal);
             return;
         }
-        let mut rules = self.rules.write().unwrap_or_else(PoisonError::into_inner);
+        let mut rules = self.rules.write();
         rules.values_mut().for_each(LinkFaultSettings::heal);
         self.prune(&mut rules);
     }
@@ -157,7 +157,7 @@ impl FaultInjector {
         if !self.has_rules.load(Ordering::Acquire) {
             return FaultRule::default();
         }
-        let rules = self.rules.read().unwrap_or_else(PoisonError::into_inner);
+        let rules = self.rules.read();
         let settings = rules.get(&(from, to));
         settings.map_or_else(FaultRule::default, |settings| {
             settings.rule_at(Instant::now())
@@ -167,7 +167,7 @@ impl FaultInjector {
     /// Returns the faults that are currently active, per source and destination zone, with their
     /// remaining durations.
     pub(crate) fn list(&self) -> Vec<(ZoneId, ZoneId, FaultRule, FaultTimeLeft)> {
-        let rules = self.rules.read().unwrap_or_else(PoisonError::into_inner);
+        let rules = self.rules.read();
         let now = Instant::now();
         rules
             .iter()
@@ -179,7 +179,7 @@ impl FaultInjector {
     }
 
     fn update(&self, zones: ZonePair, change: impl Fn(&mut LinkFaultSettings)) {
-        let mut rules = self.rules.write().unwrap_or_else(PoisonError::into_inner);
+        let mut rules = self.rules.write();
         change(rules.entry((zones.from, zones.to)).or_default());
         if !zones.one_way {
             change(rules.entry((zones.to, zones.from)).or_default());

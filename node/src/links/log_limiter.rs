@@ -1,7 +1,8 @@
 //! Rate-limits log lines that a peer can trigger.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 
 /// Minimum interval between two log lines.
 const LOG_INTERVAL: Duration = Duration::from_secs(5);
@@ -16,7 +17,7 @@ impl LogLimiter {
     /// If a line may be logged now, returns the number of lines that were suppressed since the last
     /// one. Otherwise counts this line as suppressed and returns `None`.
     pub(crate) fn allow(&self) -> Option<u64> {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         let (last, suppressed) = &mut *state;
         if last.is_some_and(|last| last.elapsed() < LOG_INTERVAL) {
             *suppressed += 1;

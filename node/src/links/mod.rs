@@ -42,7 +42,7 @@ mod reconnect_policy;
 mod send_queue;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::Arc;
 
 use az::SaturatingAs;
 use meridian_causal::ZoneId;
@@ -52,6 +52,7 @@ use meridian_core::catalog::Catalog;
 use meridian_core::config::ClusterSeed;
 use meridian_core::ids::NodeId;
 use meridian_proto::peer::v1::{Batch, Handshake, Published};
+use parking_lot::{Mutex, RwLock};
 use tonic::Code;
 use tonic::transport::Channel;
 
@@ -150,10 +151,7 @@ impl Links {
 
     /// Closes the links to nodes that are no longer in `catalog`.
     fn close_removed(&self, catalog: &Catalog) {
-        let mut outgoing = self
-            .outgoing
-            .write()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut outgoing = self.outgoing.write();
         outgoing.retain(|node, link| {
             let is_member = catalog.nodes.contains_key(node);
             if !is_member {
@@ -187,7 +185,7 @@ impl Links {
         if self.address_of(node).is_none() {
             self.upsert_peer(node, address.clone());
         }
-        let outgoing = self.outgoing.read().unwrap_or_else(PoisonError::into_inner);
+        let outgoing = self.outgoing.read();
         if let Some(link) = outgoing.get(&node) {
             link.skip_backoff();
         }
@@ -197,10 +195,7 @@ impl Links {
         if node == self.shared.node {
             return;
         }
-        let mut outgoing = self
-            .outgoing
-            .write()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut outgoing = self.outgoing.write();
         if let Some(link) = outgoing.get(&node) {
             link.set_address(address);
             return;
@@ -217,7 +212,7 @@ impl Links {
 
     /// Queues messages for `node`. Messages that do not fit are dropped and counted.
     pub(crate) fn send(&self, node: NodeId, messages: Vec<PeerMessage>) {
-        let outgoing = self.outgoing.read().unwrap_or_else(PoisonError::into_inner);
+        let outgoing = self.outgoing.read();
         match outgoing.get(&node) {
             Some(link) => link.send(messages),
             None => self.shared.metrics.record_dropped_out(messages.len()),
@@ -226,7 +221,7 @@ impl Links {
 
     /// Queues a client's pub/sub message for every connected peer.
     pub(crate) fn publish(&self, message: &Published) {
-        let outgoing = self.outgoing.read().unwrap_or_else(PoisonError::into_inner);
+        let outgoing = self.outgoing.read();
         for link in outgoing.values() {
             if !link.is_connected() || !link.published.push(message.clone()) {
                 self.shared.metrics.record_dropped_out(1);
@@ -236,13 +231,13 @@ impl Links {
 
     /// Returns whether pub/sub messages are published faster than some link can send them.
     pub(crate) fn is_pubsub_congested(&self) -> bool {
-        let outgoing = self.outgoing.read().unwrap_or_else(PoisonError::into_inner);
+        let outgoing = self.outgoing.read();
         outgoing.values().any(|link| link.published.is_congested())
     }
 
     /// Returns the address of `node`, if it is known.
     pub(crate) fn address_of(&self, node: NodeId) -> Option<PeerAddress> {
-        let outgoing = self.outgoing.read().unwrap_or_else(PoisonError::into_inner);
+        let outgoing = self.outgoing.read();
         outgoing.get(&node).map(|link| link.address())
     }
 
@@ -252,7 +247,7 @@ impl Links {
     /// If this node's whole zone was removed, the other nodes in the zone are equally unaware of
     /// that. Links to them therefore count only if there is no other zone.
     pub(crate) fn is_reported_removed(&self) -> bool {
-        let outgoing = self.outgoing.read().unwrap_or_else(PoisonError::into_inner);
+        let outgoing = self.outgoing.read();
         let mut rejections = outgoing.values().filter_map(|link| link.rejection());
         let is_reported = rejections.any(|(code, _)| code == Code::NotFound);
         let is_other_zone = |link: &&Arc<OutgoingLink>| link.address().zone != self.shared.zone;
@@ -265,7 +260,7 @@ impl Links {
 
     /// Returns a message that explains what this node is waiting for before it can become a member.
     pub(crate) fn join_wait_reason(&self) -> String {
-        let outgoing = self.outgoing.read().unwrap_or_else(PoisonError::into_inner);
+        let outgoing = self.outgoing.read();
         let links = outgoing.values();
         let mut rejections =
             links.filter_map(|link| Some((link.address().name, link.rejection()?.1)));
@@ -288,7 +283,7 @@ impl Links {
 
     /// Returns every peer with its address and whether its link is connected.
     pub(crate) fn peers(&self) -> Vec<(NodeId, PeerAddress, bool)> {
-        let outgoing = self.outgoing.read().unwrap_or_else(PoisonError::into_inner);
+        let outgoing = self.outgoing.read();
         outgoing
             .iter()
             .map(|(node, link)| (*node, link.address(), link.is_connected()))
@@ -298,7 +293,7 @@ impl Links {
     /// Records the queueing that a peer reports in a batch on its main link.
     fn record_peer_load(&self, peer: NodeId, batch: &Batch) {
         self.pacer.record_peer(peer, &batch.capped_zones);
-        let outgoing = self.outgoing.read().unwrap_or_else(PoisonError::into_inner);
+        let outgoing = self.outgoing.read();
         if let Some(data) = outgoing.get(&peer).and_then(|link| link.data.as_ref()) {
             data.record_inbound_delay(self.shared.clock.mono_ns(), batch.bulk_delay_ms);
         }
@@ -306,7 +301,7 @@ impl Links {
 
     /// Returns the round trips and the delays of bulk traffic, by which the cores extend their timeouts.
     pub(crate) fn delays(&self) -> LinkDelays {
-        let outgoing = self.outgoing.read().unwrap_or_else(PoisonError::into_inner);
+        let outgoing = self.outgoing.read();
         let (mut delays, now_ns) = (LinkDelays::default(), self.shared.clock.mono_ns());
         for data in outgoing
             .values()
@@ -327,7 +322,7 @@ impl Links {
 
     /// Returns the load on the links to each other zone that is connected, by the zone's name.
     pub(crate) fn load_by_zone(&self) -> BTreeMap<String, LinkLoad> {
-        let outgoing = self.outgoing.read().unwrap_or_else(PoisonError::into_inner);
+        let outgoing = self.outgoing.read();
         let (mut loads, now_ns) = (
             BTreeMap::<String, LinkLoad>::new(),
             self.shared.clock.mono_ns(),
@@ -344,7 +339,7 @@ impl Links {
 
     /// Returns the total number of messages that are queued for peers.
     pub(crate) fn queued_messages(&self) -> usize {
-        let outgoing = self.outgoing.read().unwrap_or_else(PoisonError::into_inner);
+        let outgoing = self.outgoing.read();
         outgoing.values().map(|link| link.queued_messages()).sum()
     }
 }

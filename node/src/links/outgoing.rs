@@ -2,8 +2,8 @@
 //! connection breaks, and then reconnects.
 
 use std::pin::pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -16,6 +16,7 @@ use meridian_core::ids::NodeId;
 use meridian_proto::peer::v1::frame::Frame as Body;
 use meridian_proto::peer::v1::peer_client::PeerClient;
 use meridian_proto::peer::v1::{self as wire, Batch, Frame, Handshake, Welcome};
+use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use prost::Message as _;
 use rand::Rng as _;
@@ -125,14 +126,11 @@ impl OutgoingLink {
     }
 
     pub(super) fn address(&self) -> PeerAddress {
-        self.address
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.address.lock().clone()
     }
 
     pub(super) fn set_address(&self, address: PeerAddress) {
-        *self.address.lock().unwrap_or_else(PoisonError::into_inner) = address;
+        *self.address.lock() = address;
     }
 
     pub(super) fn is_connected(&self) -> bool {
@@ -162,18 +160,12 @@ impl OutgoingLink {
     fn record_rejection(&self, status: &Status) {
         let is_rejection = matches!(status.code(), Code::FailedPrecondition | Code::NotFound);
         let rejection = is_rejection.then(|| (status.code(), status.message().to_owned()));
-        *self
-            .rejection
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner) = rejection;
+        *self.rejection.lock() = rejection;
     }
 
     /// Returns the peer's reason for rejecting the link, for as long as the link is disconnected.
     pub(super) fn rejection(&self) -> Option<(Code, String)> {
-        let rejection = self
-            .rejection
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let rejection = self.rejection.lock();
         rejection.clone().filter(|_| !self.is_connected())
     }
 

@@ -4,11 +4,11 @@
 //! second, and each takes an equal share. The zone can exceed the cap until the reports arrive.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use meridian_causal::ZoneId;
 use meridian_core::ids::NodeId;
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
 
 /// Unused time that a sender may make up for. It covers the resolution of the timer.
@@ -37,7 +37,7 @@ impl Pacer {
     /// Waits until this node's share of the cap allows it to send `bytes` to `zone`.
     pub(super) async fn await_cap(&self, zone: ZoneId, bytes: usize, bits_per_s: u64) {
         let due = {
-            let (mut zones, now) = (self.lock(), Instant::now());
+            let (mut zones, now) = (self.zones.lock(), Instant::now());
             let pacing = zones.entry(zone).or_default();
             pacing.peers_limited_until.retain(|_, until| now < *until);
             let senders = pacing.peers_limited_until.len() + 1;
@@ -53,7 +53,7 @@ impl Pacer {
     /// Waits until `bytes` have passed an injected limit, behind all that were queued before.
     pub(super) async fn await_fault(&self, zone: ZoneId, bytes: usize, bits_per_s: u64) {
         let due = reserve(
-            &mut self.lock().entry(zone).or_default().fault_free_at,
+            &mut self.zones.lock().entry(zone).or_default().fault_free_at,
             bytes,
             bits_per_s,
         );
@@ -62,7 +62,7 @@ impl Pacer {
 
     /// Returns the ids of the zones whose caps currently limit this node.
     pub(super) fn capped_zones(&self) -> Vec<u32> {
-        let (zones, now) = (self.lock(), Some(Instant::now()));
+        let (zones, now) = (self.zones.lock(), Some(Instant::now()));
         zones
             .iter()
             .filter(|(_, pacing)| now < pacing.limited_until)
@@ -76,16 +76,13 @@ impl Pacer {
             .iter()
             .filter_map(|zone| u16::try_from(*zone).ok())
         {
-            self.lock()
+            self.zones
+                .lock()
                 .entry(ZoneId(zone))
                 .or_default()
                 .peers_limited_until
                 .insert(peer, Instant::now() + LIMITED_FOR);
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<ZoneId, ZonePacing>> {
-        self.zones.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

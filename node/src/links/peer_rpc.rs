@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::error::Error;
 use std::fmt;
-use std::sync::{Arc, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{BoxFuture, join_all};
@@ -109,7 +109,7 @@ impl Links {
         sleep(inbound.delay).await;
 
         response.map(Response::into_inner).map_err(|status| {
-            self.lock_rpc_channels().remove(&node);
+            self.rpc_channels.lock().remove(&node);
             let mut causes = std::iter::successors(status.source(), |cause| Error::source(*cause));
             if causes.any(<dyn Error>::is::<ConnectError>) {
                 CallFailure::NotSent
@@ -121,7 +121,7 @@ impl Links {
 
     /// Returns whether `node` is connected and has missed no heartbeat.
     pub(crate) fn is_responsive(&self, node: NodeId) -> bool {
-        let outgoing = self.outgoing.read().unwrap_or_else(PoisonError::into_inner);
+        let outgoing = self.outgoing.read();
         let reachability = &self.shared.reachability;
         outgoing.get(&node).is_some_and(|link| link.is_connected())
             && !reachability.is_overdue(node)
@@ -129,19 +129,14 @@ impl Links {
     }
 
     async fn channel_to(&self, node: NodeId, address: &PeerAddress) -> Option<Channel> {
-        let cached = self.lock_rpc_channels().get(&node).cloned();
+        let cached = self.rpc_channels.lock().get(&node).cloned();
         if let Some((_, channel)) = cached.filter(|(addr, _)| *addr == address.peer_addr) {
             return Some(channel);
         }
         let channel = connect(address, &self.shared.tls).await.ok()?;
-        self.lock_rpc_channels()
-            .insert(node, (address.peer_addr.clone(), channel.clone()));
-        Some(channel)
-    }
-
-    fn lock_rpc_channels(&self) -> MutexGuard<'_, BTreeMap<NodeId, (String, Channel)>> {
         self.rpc_channels
             .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+            .insert(node, (address.peer_addr.clone(), channel.clone()));
+        Some(channel)
     }
 }

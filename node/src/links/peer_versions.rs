@@ -3,10 +3,10 @@
 //! finished manually.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use meridian_core::catalog::feature_level::{FeatureLevel, VersionAnnouncement};
 use meridian_core::ids::NodeId;
+use parking_lot::Mutex;
 
 use crate::cores::Cores;
 
@@ -32,7 +32,7 @@ impl PeerVersions {
         announcement: VersionAnnouncement,
         cores: &Cores,
     ) -> u64 {
-        let mut state = self.lock();
+        let mut state = self.0.lock();
         state.last_link += 1;
         let link = state.last_link;
         state.links.insert(node, (link, announcement));
@@ -44,7 +44,7 @@ impl PeerVersions {
     /// Records that a link has closed, and forgets the peer's version information unless a newer
     /// link has replaced that link.
     pub(super) fn on_link_closed(&self, node: NodeId, link: u64, cores: &Cores) {
-        let mut state = self.lock();
+        let mut state = self.0.lock();
         if state
             .links
             .get(&node)
@@ -57,7 +57,7 @@ impl PeerVersions {
 
     /// Returns the highest feature level that each connected peer supports.
     pub(crate) fn levels(&self) -> BTreeMap<NodeId, FeatureLevel> {
-        let state = self.lock();
+        let state = self.0.lock();
         let links = state.links.iter();
         links
             .map(|(node, (_, announcement))| (*node, announcement.level))
@@ -66,15 +66,11 @@ impl PeerVersions {
 
     /// Returns the version information that each connected peer has announced.
     pub(crate) fn all(&self) -> Vec<VersionAnnouncement> {
-        let state = self.lock();
+        let state = self.0.lock();
         state
             .links
             .values()
             .map(|(_, announcement)| *announcement)
             .collect()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, LinkAnnouncements> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

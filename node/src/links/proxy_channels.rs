@@ -2,9 +2,9 @@
 //! they do not to a client's own connections.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 
 use meridian_tls::{connect_plain, connector};
+use parking_lot::Mutex;
 use tokio_util::either::Either;
 use tonic::transport::Channel;
 
@@ -35,7 +35,7 @@ impl ProxyChannels {
         };
         let peer = find(name).ok_or_else(|| format!("the cluster has no node {name}"))?;
 
-        let mut channels = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut channels = self.0.lock();
         if let Some((_, channel)) = channels
             .get(name)
             .filter(|(addr, _)| *addr == peer.peer_addr)

@@ -2,9 +2,9 @@
 //! messages are dropped, because the peer is waiting for the oldest ones.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, PoisonError};
 
 use meridian_core::api::peer_message::PeerMessage;
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::limits::{FRAME_MESSAGES_MAX, LINK_MESSAGES_MAX};
@@ -36,7 +36,7 @@ impl SendQueue {
     /// Adds messages, and returns the number that were dropped because the queue was full.
     pub(super) fn push(&self, messages: Vec<PeerMessage>) -> usize {
         let mut dropped = 0;
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         for message in messages {
             let bytes = estimate_size(&message);
             // One message of any size may exceed the byte limit. Otherwise a large message would
@@ -57,7 +57,7 @@ impl SendQueue {
     /// Takes as many messages as fit into one frame, and at least one if the queue is not empty.
     /// Also returns their total size.
     pub(super) fn take_frame(&self, bytes_max: usize) -> (Vec<PeerMessage>, usize) {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         let mut taken = Vec::new();
         let mut size = 0;
         while let Some((_, bytes)) = state.messages.front() {
@@ -82,16 +82,12 @@ impl SendQueue {
     }
 
     pub(super) fn len(&self) -> usize {
-        self.state
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .messages
-            .len()
+        self.state.lock().messages.len()
     }
 
     /// Drops all queued messages, which have become stale, and returns their number.
     pub(super) fn clear(&self) -> usize {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         state.bytes = 0;
         let dropped = state.messages.len();
         state.messages.clear();

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Mutex, PoisonError};
 
 use az::SaturatingAs;
 use meridian_core::catalog::Catalog;
 use meridian_core::ids::KeyspaceId;
 use meridian_proto::admin::v1::KeyspaceSize;
+use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
@@ -98,7 +99,7 @@ impl KeyspaceMetrics {
 
     /// Records a completed request. `catalog` is called for the first of its keyspace and kind.
     pub(crate) fn record(&self, attempt: &Attempt<'_>, catalog: impl FnOnce() -> Arc<Catalog>) {
-        let mut all = self.series.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.series.lock();
         let series = match all.entry((attempt.keyspace, attempt.kind)) {
             Entry::Occupied(known) => known.into_mut(),
             Entry::Vacant(slot) => {
@@ -137,7 +138,7 @@ impl KeyspaceMetrics {
 
     /// Removes the series of the keyspaces that no longer exist.
     pub(crate) fn remove_deleted(&self, catalog: &Catalog) {
-        let mut all = self.series.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.series.lock();
         for ((_, kind), series) in all.extract_if(.., |_, series| {
             catalog.keyspace_named(&series.keyspace).is_none()
         }) {

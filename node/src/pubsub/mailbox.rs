@@ -2,10 +2,10 @@
 //! dropped.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use meridian_proto::peer::v1::Published;
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -42,7 +42,7 @@ struct MailboxState {
 impl PubSubMailbox {
     /// Queues a message. Returns `false` if the mailbox is full and the message was dropped.
     pub(crate) fn push(&self, message: Published) -> bool {
-        let mut queue = self.lock_queue();
+        let mut queue = self.queue.lock();
         if queue.bytes >= PUBLISHED_BYTES_MAX {
             return false;
         }
@@ -56,7 +56,7 @@ impl PubSubMailbox {
     /// Removes a batch of the oldest messages, and returns it with its size in bytes. The batch is
     /// empty only if the mailbox is empty.
     pub(crate) fn take_batch(&self) -> (Vec<Published>, usize) {
-        let mut queue = self.lock_queue();
+        let mut queue = self.queue.lock();
         let (mut batch, mut bytes) = (Vec::new(), 0);
         while bytes < BATCH_BYTES
             && let Some(message) = queue.messages.pop_front()
@@ -70,7 +70,7 @@ impl PubSubMailbox {
     }
 
     pub(crate) async fn ready(&self) {
-        while self.lock_queue().messages.is_empty() {
+        while self.queue.lock().messages.is_empty() {
             self.not_empty.notified().await;
         }
     }
@@ -78,18 +78,14 @@ impl PubSubMailbox {
     /// Returns whether publishers should wait, which is the case if the backlog is large and the
     /// consumer is still making progress.
     pub(crate) fn is_congested(&self) -> bool {
-        let queue = self.lock_queue();
+        let queue = self.queue.lock();
         let is_draining = |since: Instant| since.elapsed() < STALLED_AFTER;
         queue.bytes > PUBLISHED_BYTES_MAX / 4 && queue.front_since.is_some_and(is_draining)
     }
 
     /// Drops all queued messages and returns their number.
     pub(crate) fn clear(&self) -> usize {
-        std::mem::take(&mut *self.lock_queue()).messages.len()
-    }
-
-    fn lock_queue(&self) -> MutexGuard<'_, MailboxState> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+        std::mem::take(&mut *self.queue.lock()).messages.len()
     }
 }
 

@@ -13,10 +13,10 @@
 //! Invariants: a subscription receives a message at most once, and receives the messages of one
 //! publisher in the order in which they were published.
 
+use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
+
 mod mailbox;
 mod subscriptions;
-
-use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 pub(crate) use mailbox::{PubSubMailbox, size_bytes};
 pub(crate) use subscriptions::{Subscriber, Subscriptions, TopicKind, is_notification_topic};
@@ -32,16 +32,12 @@ pub(crate) struct PubSub {
 
 impl PubSub {
     pub(crate) fn subscriptions(&self) -> RwLockReadGuard<'_, Subscriptions> {
-        self.subscriptions
-            .read()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.subscriptions.read()
     }
 
     /// Locks the subscriptions for writing. No message is delivered while the guard is held.
     pub(crate) fn subscriptions_mut(&self) -> RwLockWriteGuard<'_, Subscriptions> {
-        self.subscriptions
-            .write()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.subscriptions.write()
     }
 
     /// Delivers messages from other nodes to the local subscribers. Never returns.

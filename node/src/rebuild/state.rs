@@ -1,10 +1,10 @@
 //! The known damage to this node's store and the state of its rebuild, shared with the services.
 
 use std::path::Path;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use meridian_core::scrub::rebuild_policy::RebuildCause;
 use meridian_proto::admin::v1 as pb;
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::files::{RebuildFiles, StoreDamage};
@@ -41,13 +41,9 @@ impl RebuildState {
         }
     }
 
-    fn progress(&self) -> MutexGuard<'_, RebuildProgress> {
-        self.progress.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Records damage that only a rebuild can repair. Returns whether a restart will find it recorded.
     pub(crate) fn record_damage(&self, detail: &str, is_fatal: bool) -> bool {
-        let mut progress = self.progress();
+        let mut progress = self.progress.lock();
         if progress
             .damage
             .as_ref()
@@ -73,21 +69,21 @@ impl RebuildState {
     }
 
     pub(crate) fn has_damage(&self) -> bool {
-        self.progress().damage.is_some()
+        self.progress.lock().damage.is_some()
     }
 
     pub(crate) fn is_requested(&self) -> bool {
-        self.progress().is_requested
+        self.progress.lock().is_requested
     }
 
     /// Records that a rebuild has been requested or granted. The node then leads no groups.
     pub(crate) fn request(&self) {
-        self.progress().is_requested = true;
+        self.progress.lock().is_requested = true;
     }
 
     /// Returns the reason for a rebuild, if there is one.
     pub(super) fn cause(&self, has_damaged_values: bool) -> Option<RebuildCause> {
-        let progress = self.progress();
+        let progress = self.progress.lock();
         match &progress.damage {
             _ if progress.is_requested => Some(RebuildCause::Operator),
             Some(damage) if damage.is_fatal => Some(RebuildCause::FatalDamage),
@@ -98,7 +94,7 @@ impl RebuildState {
 
     /// Records why the rebuild cannot proceed, and logs each new reason.
     pub(super) fn set_obstacle(&self, obstacle: String) {
-        let mut progress = self.progress();
+        let mut progress = self.progress.lock();
         if !obstacle.is_empty() && progress.obstacle != obstacle {
             tracing::warn!("this node cannot be rebuilt now: {obstacle}");
         }
@@ -106,16 +102,16 @@ impl RebuildState {
     }
 
     pub(super) fn is_refilling(&self) -> bool {
-        self.progress().is_refilling
+        self.progress.lock().is_refilling
     }
 
     pub(super) fn end_refill(&self) {
-        self.progress().is_refilling = false;
+        self.progress.lock().is_refilling = false;
     }
 
     /// Adds the damage and the state of the rebuild to the scrub's status.
     pub(crate) fn complete_status(&self, status: pb::ScrubStatus) -> pb::ScrubStatus {
-        let progress = self.progress();
+        let progress = self.progress.lock();
         pb::ScrubStatus {
             store_damage: progress
                 .damage

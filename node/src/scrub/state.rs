@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use meridian_core::catalog::{Catalog, GroupRecord};
 use meridian_core::ids::{GroupId, KeyspaceId, NodeId, ShardId};
 use meridian_core::scrub::checksums::VerifiedSlice;
 use meridian_proto::admin::v1 as pb;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
@@ -175,13 +175,9 @@ impl ScrubTracker {
         }
     }
 
-    fn state(&self) -> MutexGuard<'_, ScrubState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Returns the size of this node's largest shard of `keyspace` as of the last pass, or 0.
     pub(crate) fn largest_shard_bytes(&self, keyspace: KeyspaceId) -> u64 {
-        let state = self.state();
+        let state = self.state.lock();
         let sizes = state
             .shard_bytes
             .get(&keyspace)
@@ -192,13 +188,13 @@ impl ScrubTracker {
 
     /// Starts a pass from the beginning, in place of any that is in progress.
     pub(crate) fn start(&self, now_ms: u64) {
-        self.state().start(now_ms);
+        self.state.lock().start(now_ms);
         self.started.notify_one();
     }
 
     /// Returns the number and the position of the pass in progress. Starts one if it is due.
     pub(super) fn next_step(&self, now_ms: u64) -> Option<(u64, ScrubPosition)> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let is_due = self.interval_ms > 0 && now_ms.abs_diff(state.started_ms) >= self.interval_ms;
         if state.position.is_none() && is_due {
             state.start(now_ms);
@@ -208,7 +204,7 @@ impl ScrubTracker {
 
     /// Updates the findings of `pass`, unless another pass has replaced it.
     pub(super) fn record(&self, pass: u64, update: impl FnOnce(&mut ScrubFindings)) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if state.pass == pass {
             update(&mut state.current);
         }
@@ -237,7 +233,7 @@ impl ScrubTracker {
         bytes: u64,
         now_ms: u64,
     ) -> bool {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if state.pass != pass {
             return false;
         }
@@ -256,7 +252,7 @@ impl ScrubTracker {
     }
 
     pub(super) async fn save(&self) {
-        let (path, state) = (self.path.clone(), self.state().clone());
+        let (path, state) = (self.path.clone(), self.state.lock().clone());
         let saved = tokio::task::spawn_blocking(move || {
             write_atomically(&path, &serde_json::to_vec(&state)?)
         });
@@ -267,13 +263,13 @@ impl ScrubTracker {
 
     /// Returns whether two other replicas agree against one of this node's.
     pub(crate) fn is_outvoted(&self, catalog: &Catalog, node: NodeId) -> bool {
-        let mismatches = self.state().mismatches(catalog, node);
+        let mismatches = self.state.lock().mismatches(catalog, node);
         mismatches.iter().any(|mismatch| mismatch.is_outvoted)
     }
 
     /// Returns the scrub's part of the status of `node`.
     pub(crate) fn status(&self, catalog: &Catalog, node: NodeId, now_ms: u64) -> pb::ScrubStatus {
-        let state = self.state();
+        let state = self.state.lock();
         let to_wire = |mismatch: ShardMismatch| pb::ShardMismatch {
             keyspace: catalog
                 .keyspaces

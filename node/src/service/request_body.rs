@@ -1,12 +1,13 @@
 //! Assembles the messages of a gRPC request, and counts a large one against the budget for client buffers while it arrives.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use az::SaturatingAs;
 use bytes::{Buf as _, Bytes};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use http_body::Frame;
 use http_body_util::{BodyExt as _, StreamBody};
+use parking_lot::Mutex;
 use prost::Message;
 use tonic::body::Body;
 use tonic::{Code, Status};
@@ -58,8 +59,7 @@ impl RequestMessages {
 
     pub(super) fn take_from(extensions: &http::Extensions) -> Result<Self, Status> {
         let attached = extensions.get::<UndecodedMessages>();
-        let messages =
-            attached.and_then(|slot| slot.0.lock().unwrap_or_else(PoisonError::into_inner).take());
+        let messages = attached.and_then(|slot| slot.0.lock().take());
         messages.ok_or_else(|| Status::internal("the call has no request stream"))
     }
 

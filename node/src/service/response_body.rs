@@ -1,13 +1,14 @@
 //! Counts the encoded messages of a gRPC response against the budget for client buffers, until they are sent.
 
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use az::SaturatingAs;
 use bytes::Bytes;
 use futures::stream::{self, BoxStream, StreamExt as _};
 use http_body::Frame;
 use http_body_util::{BodyExt as _, StreamBody};
+use parking_lot::Mutex;
 use prost::Message;
 use tonic::body::Body;
 use tonic::{Response, Status};
@@ -81,8 +82,7 @@ pub(super) fn charge_to(
     mut response: http::Response<Body>,
 ) -> http::Response<Body> {
     if let Some(EncodedBody(body)) = response.extensions_mut().remove() {
-        *response.body_mut() =
-            std::mem::take(&mut *body.lock().unwrap_or_else(PoisonError::into_inner));
+        *response.body_mut() = std::mem::take(&mut *body.lock());
     }
 
     let charge = move |bytes: Bytes| {

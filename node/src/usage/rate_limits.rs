@@ -1,11 +1,12 @@
 //! Limits the requests per second that this node accepts from each user, over all of the user's connections.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::Duration;
 
 use az::SaturatingAs;
+use parking_lot::{Mutex, MutexGuard, RwLock};
 use tokio::time::{Instant, sleep};
 
 use crate::access::Principal;
@@ -19,7 +20,7 @@ pub(crate) struct RateLimits(RwLock<BTreeMap<String, Arc<RateLimit>>>);
 impl RateLimits {
     /// Applies the rates in the catalog. An unchanged limit keeps its state.
     pub(crate) fn configure(&self, rates: &BTreeMap<String, u32>) {
-        let mut limits = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        let mut limits = self.0.write();
         limits.retain(|user, limit| rates.get(user) == Some(&limit.per_second));
         for (user, per_second) in rates {
             limits
@@ -30,16 +31,12 @@ impl RateLimits {
 
     pub(crate) fn of(&self, principal: &Principal) -> Option<Arc<RateLimit>> {
         let user = principal.caller().name()?;
-        self.0
-            .read()
-            .unwrap_or_else(PoisonError::into_inner)
-            .get(user)
-            .cloned()
+        self.0.read().get(user).cloned()
     }
 
     /// Returns the number of each user's requests that were rejected or delayed since the limit was set.
     pub(crate) fn limited_requests(&self) -> Vec<(String, u64)> {
-        let limits = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let limits = self.0.read();
         limits
             .values()
             .map(|limit| (limit.user.clone(), limit.limited.load(Ordering::Relaxed)))
@@ -117,7 +114,7 @@ impl RateLimit {
 }
 
 fn locked(bucket: &Mutex<TokenBucket>) -> MutexGuard<'_, TokenBucket> {
-    bucket.lock().unwrap_or_else(PoisonError::into_inner)
+    bucket.lock()
 }
 
 /// A token bucket that can go into debt. It stores only the time at which it is full again.

@@ -6,12 +6,13 @@
 //! starts each second at 1, which keeps everything, and doubles whenever the window is full.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use meridian_core::ids::{KeyspaceId, ShardId};
 use meridian_proto::admin::v1::{ReportedClient, ReportedKey};
+use parking_lot::Mutex;
 
 use crate::limits::{SAMPLE_WINDOWS, SAMPLES_PER_WINDOW_MAX};
 
@@ -98,7 +99,7 @@ impl Sampler {
             return;
         };
 
-        let open = &mut self.windows().open;
+        let open = &mut self.windows.lock().open;
         open.samples.push((priority, load, sample));
         while open.samples.len() > SAMPLES_PER_WINDOW_MAX {
             open.doublings += 1;
@@ -110,7 +111,7 @@ impl Sampler {
 
     /// Closes the open window, and forgets the oldest.
     pub(crate) fn rotate(&self, now: Instant) {
-        let mut windows = self.windows();
+        let mut windows = self.windows.lock();
         let open = std::mem::take(&mut windows.open);
         self.doublings.store(0, Ordering::Relaxed);
 
@@ -124,11 +125,7 @@ impl Sampler {
     }
 
     pub(super) fn closed_windows(&self) -> VecDeque<Arc<Window>> {
-        self.windows().closed.clone()
-    }
-
-    fn windows(&self) -> MutexGuard<'_, Windows> {
-        self.windows.lock().unwrap_or_else(PoisonError::into_inner)
+        self.windows.lock().closed.clone()
     }
 }
 

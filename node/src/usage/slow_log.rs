@@ -1,12 +1,12 @@
 //! The latest slow requests of this node.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use az::SaturatingAs;
 use meridian_proto::admin::v1::SlowRequest;
 use meridian_proto::peer::v1::SlowLogRequest;
+use parking_lot::Mutex;
 
 use crate::limits::SLOW_REQUESTS_MAX;
 
@@ -37,7 +37,7 @@ impl SlowLog {
         let Entries {
             by_keyspace,
             next_id,
-        } = &mut *self.entries();
+        } = &mut *self.entries.lock();
         request.id = *next_id;
         *next_id += 1;
 
@@ -65,7 +65,7 @@ impl SlowLog {
                 && (request.user.is_none() || request.user.as_ref() == user)
         };
 
-        let entries = self.entries();
+        let entries = self.entries.lock();
         let mut found: Vec<_> = entries
             .by_keyspace
             .values()
@@ -82,15 +82,14 @@ impl SlowLog {
 
     /// Forgets the requests of deleted keyspaces. The users of a new keyspace with the same name must not see their keys.
     pub(crate) fn retain_keyspaces(&self, is_kept: impl Fn(&str) -> bool) {
-        self.entries().by_keyspace.retain(|name, _| is_kept(name));
+        self.entries
+            .lock()
+            .by_keyspace
+            .retain(|name, _| is_kept(name));
     }
 
     pub(crate) fn clear(&self) {
-        self.entries().by_keyspace.clear();
-    }
-
-    fn entries(&self) -> MutexGuard<'_, Entries> {
-        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
+        self.entries.lock().by_keyspace.clear();
     }
 }
 

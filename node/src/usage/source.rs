@@ -2,11 +2,12 @@
 //! client, whichever service sends it.
 
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Instant;
 
 use meridian_core::ids::NodeId;
 use meridian_proto::admin::v1::ReportedClient;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::phases::{CommandPhases, Phase, PhaseTimer};
 use crate::access::Principal;
@@ -76,12 +77,7 @@ impl RequestSource {
 
     /// Returns the phases of the current Redis command, or `None` for gRPC.
     pub(crate) fn command(&self) -> Option<MutexGuard<'_, CommandPhases>> {
-        Some(
-            self.command
-                .as_ref()?
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner),
-        )
+        Some(self.command.as_ref()?.lock())
     }
 
     pub(super) const fn is_redis(&self) -> bool {

@@ -1,7 +1,9 @@
 //! Reads that the engine runs while their caller continues, so that a cold disk delays only the work
 //! that needs the data.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
+
+use parking_lot::Mutex;
 
 use crate::Engine;
 
@@ -22,7 +24,7 @@ impl<T: Send + 'static> BackgroundRead<T> {
 
     /// Returns the result once, after the read has finished. Never waits for the read.
     pub fn take(&self) -> Option<T> {
-        lock(&self.0.result).take()
+        self.0.result.lock().take()
     }
 }
 
@@ -52,13 +54,8 @@ trait Run: Send + Sync {
 
 impl<T: Send> Run for ReadState<T> {
     fn run(&self) {
-        let read = lock(&self.read).take();
+        let read = self.read.lock().take();
         let result = read.map(|read| read());
-        *lock(&self.result) = result;
+        *self.result.lock() = result;
     }
-}
-
-// Lock poisoning can be ignored, because no lock is held during a read.
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

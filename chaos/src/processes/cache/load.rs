@@ -1,10 +1,11 @@
 //! The load of the cache experiment: writers that write increasing numbers to each key, and a
 //! reader that cycles through the keys in the cache without ever waiting for the store.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use meridian_client::{Cache, Entry, Keyspace, Write, WriteOptions};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::task::{JoinSet, yield_now};
 
 use super::report::PhaseStats;
@@ -21,7 +22,7 @@ struct AckTimes(Mutex<Vec<Vec<Instant>>>);
 
 impl AckTimes {
     fn lock(&self) -> MutexGuard<'_, Vec<Vec<Instant>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Returns how long before `read_at` the value in `entry` had been replaced, or zero if it was

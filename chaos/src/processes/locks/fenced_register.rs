@@ -6,9 +6,10 @@
 //! another contender sends a request, the report therefore comes first in the log.
 
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use rustix::process::{Pid, Signal, kill_process};
@@ -104,7 +105,7 @@ impl FencedRegister {
     }
 
     fn with_state<T>(&self, access: impl FnOnce(&mut RegisterState) -> T) -> T {
-        access(&mut self.state.lock().unwrap_or_else(PoisonError::into_inner))
+        access(&mut self.state.lock())
     }
 
     /// Accepts and serves connections from the processes that compete for the lease, until the task

@@ -8,7 +8,7 @@ use std::ffi::OsStr;
 use std::fs::OpenOptions;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use az::SaturatingAs;
@@ -18,6 +18,7 @@ use fuser::{
     ReplyCreate, ReplyData, ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyOpen, ReplyStatfs,
     ReplyWrite, Request, TimeOrNow, WriteFlags,
 };
+use parking_lot::Mutex;
 
 use super::disk::{DiskError, InMemoryDisk, Inode, InodeAttributes, LostChanges, TOTAL_BYTES};
 
@@ -70,12 +71,12 @@ impl LossyDisk {
 
     /// Makes the disk ignore fsyncs of files until its next crash.
     pub fn ignore_fsync(&self) {
-        lock(&self.disk).ignore_fsync();
+        self.disk.lock().ignore_fsync();
     }
 
     /// Sets the free space that the disk reports from now on.
     pub fn set_free_bytes(&self, free_bytes: u64) {
-        lock(&self.disk).set_free_bytes(free_bytes);
+        self.disk.lock().set_free_bytes(free_bytes);
     }
 
     /// Simulates a power loss, and mounts the disk again. Call this after the node's process has
@@ -85,14 +86,10 @@ impl LossyDisk {
         if let Some(session) = self.session.take() {
             session.umount_and_join()?;
         }
-        let lost = lock(&self.disk).crash(keep);
+        let lost = self.disk.lock().crash(keep);
         self.attach()?;
         Ok(lost)
     }
-}
-
-fn lock(disk: &Mutex<InMemoryDisk>) -> MutexGuard<'_, InMemoryDisk> {
-    disk.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[derive(Debug)]
@@ -149,22 +146,18 @@ fn reply_entry(result: Result<InodeAttributes, DiskError>, reply: ReplyEntry) {
 }
 
 impl FuseAdapter {
-    fn disk(&self) -> MutexGuard<'_, InMemoryDisk> {
-        lock(&self.0)
-    }
-
     fn sync(&self, inode: Inode, reply: ReplyEmpty) {
-        reply_empty(self.disk().sync(inode), reply);
+        reply_empty(self.0.lock().sync(inode), reply);
     }
 }
 
 impl Filesystem for FuseAdapter {
     fn lookup(&self, _req: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
-        reply_entry(self.disk().lookup(parent.0, name), reply);
+        reply_entry(self.0.lock().lookup(parent.0, name), reply);
     }
 
     fn getattr(&self, _req: &Request, ino: INodeNo, _fh: Option<FileHandle>, reply: ReplyAttr) {
-        match self.disk().attributes(ino.0) {
+        match self.0.lock().attributes(ino.0) {
             Ok(found) => reply.attr(&CACHE_TTL, &file_attr(found)),
             Err(error) => reply.error(errno(error)),
         }
@@ -188,7 +181,7 @@ impl Filesystem for FuseAdapter {
         _flags: Option<BsdFileFlags>,
         reply: ReplyAttr,
     ) {
-        let mut disk = self.disk();
+        let mut disk = self.0.lock();
         let resized = size.map_or(Ok(()), |size| disk.resize(ino.0, size));
         match resized.and_then(|()| disk.attributes(ino.0)) {
             Ok(found) => reply.attr(&CACHE_TTL, &file_attr(found)),
@@ -205,7 +198,7 @@ impl Filesystem for FuseAdapter {
         _umask: u32,
         reply: ReplyEntry,
     ) {
-        reply_entry(self.disk().create(parent.0, name, true), reply);
+        reply_entry(self.0.lock().create(parent.0, name, true), reply);
     }
 
     fn create(
@@ -218,7 +211,7 @@ impl Filesystem for FuseAdapter {
         _flags: i32,
         reply: ReplyCreate,
     ) {
-        let mut disk = self.disk();
+        let mut disk = self.0.lock();
         match disk.create(parent.0, name, false) {
             Ok(created) => {
                 disk.open_handle(created.inode);
@@ -235,11 +228,11 @@ impl Filesystem for FuseAdapter {
     }
 
     fn unlink(&self, _req: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
-        reply_empty(self.disk().remove(parent.0, name, false), reply);
+        reply_empty(self.0.lock().remove(parent.0, name, false), reply);
     }
 
     fn rmdir(&self, _req: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
-        reply_empty(self.disk().remove(parent.0, name, true), reply);
+        reply_empty(self.0.lock().remove(parent.0, name, true), reply);
     }
 
     fn rename(
@@ -257,14 +250,15 @@ impl Filesystem for FuseAdapter {
         }
         let replace = !flags.contains(RenameFlags::RENAME_NOREPLACE);
         reply_empty(
-            self.disk()
+            self.0
+                .lock()
                 .rename((parent.0, name), (newparent.0, newname), replace),
             reply,
         );
     }
 
     fn open(&self, _req: &Request, ino: INodeNo, _flags: OpenFlags, reply: ReplyOpen) {
-        self.disk().open_handle(ino.0);
+        self.0.lock().open_handle(ino.0);
         reply.opened(FileHandle(0), FopenFlags::empty());
     }
 
@@ -278,7 +272,7 @@ impl Filesystem for FuseAdapter {
         _flush: bool,
         reply: ReplyEmpty,
     ) {
-        self.disk().close_handle(ino.0);
+        self.0.lock().close_handle(ino.0);
         reply.ok();
     }
 
@@ -294,7 +288,8 @@ impl Filesystem for FuseAdapter {
         reply: ReplyData,
     ) {
         match self
-            .disk()
+            .0
+            .lock()
             .read(ino.0, offset, size.saturating_as::<usize>())
         {
             Ok(bytes) => reply.data(bytes),
@@ -314,7 +309,7 @@ impl Filesystem for FuseAdapter {
         _lock_owner: Option<LockOwner>,
         reply: ReplyWrite,
     ) {
-        match self.disk().write(ino.0, offset, data) {
+        match self.0.lock().write(ino.0, offset, data) {
             Ok(()) => reply.written(data.len().saturating_as::<u32>()),
             Err(error) => reply.error(errno(error)),
         }
@@ -362,7 +357,7 @@ impl Filesystem for FuseAdapter {
         offset: u64,
         mut reply: ReplyDirectory,
     ) {
-        let entries = match self.disk().list(ino.0) {
+        let entries = match self.0.lock().list(ino.0) {
             Ok(entries) => entries,
             Err(error) => return reply.error(errno(error)),
         };
@@ -381,7 +376,7 @@ impl Filesystem for FuseAdapter {
     }
 
     fn statfs(&self, _req: &Request, _ino: INodeNo, reply: ReplyStatfs) {
-        let free = lock(&self.0).free_bytes() / u64::from(BLOCK_BYTES);
+        let free = self.0.lock().free_bytes() / u64::from(BLOCK_BYTES);
         reply.statfs(
             BLOCKS,
             free,

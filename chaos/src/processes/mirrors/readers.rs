@@ -2,10 +2,11 @@
 //! checks every result.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_client::{Client, ReadLevel, ReadOptions, ScanQuery};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
@@ -116,7 +117,7 @@ impl MirrorReaders {
     /// Returns whether the latest scan of every mirror returned exactly `contents`.
     pub(super) fn have_all_read(&self, contents: &KeyspaceContents) -> bool {
         self.states.iter().all(|state| {
-            let state = state.lock().unwrap_or_else(PoisonError::into_inner);
+            let state = state.lock();
             state
                 .last
                 .as_ref()
@@ -127,7 +128,7 @@ impl MirrorReaders {
     /// Returns the number of different snapshots that the reader of `zone` has checked.
     pub(super) fn generations_read(&self, zone: &str) -> u64 {
         let states = self.states.iter();
-        let states = states.map(|state| state.lock().unwrap_or_else(PoisonError::into_inner));
+        let states = states.map(|state| state.lock());
         let states = states.filter(|state| state.zone == zone);
         states.map(|state| state.generations).sum()
     }
@@ -139,9 +140,7 @@ impl MirrorReaders {
             task.await.map_err(|error| error.to_string())?;
         }
         let state = self.states.iter();
-        let state = state.map(|state| {
-            std::mem::take(&mut *state.lock().unwrap_or_else(PoisonError::into_inner))
-        });
+        let state = state.map(|state| std::mem::take(&mut *state.lock()));
         Ok(state.collect())
     }
 }
@@ -156,7 +155,7 @@ async fn run_reader(
     while !*stopped.borrow() {
         let result = scan_mirror(&client).await;
         {
-            let mut state = state.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut state = state.lock();
             match result {
                 Ok(Some((generation, contents))) => {
                     state.record_scan(generation, contents, keys, shards);

@@ -6,7 +6,6 @@
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::path::Path;
-use std::sync::PoisonError;
 use std::time::{Duration, Instant};
 
 use meridian_chaos::processes::cluster::{Cluster, ClusterConfig};
@@ -178,7 +177,7 @@ fn zone_accepts_puts_with_one_full_disk_and_deletes_with_all_disks_full() {
         println!("SKIPPED: no file system of our own can be mounted here: {reason}");
         return;
     }
-    let _guard = CLUSTER_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
+    let _guard = CLUSTER_LOCK.lock();
     let dir = tempfile::tempdir().unwrap();
     let runtime = tokio::runtime::Runtime::new().unwrap();
     runtime.block_on(async {

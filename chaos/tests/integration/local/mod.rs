@@ -10,8 +10,8 @@ mod full_disks;
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
-use std::sync::{Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use serde_json::Value;
 
 /// Allows only one cluster to run at a time. Concurrent clusters would slow each other down until
@@ -36,7 +36,7 @@ fn node_binary() -> PathBuf {
 }
 
 fn run_kv_chaos(arguments: &str) -> Output {
-    let _guard = CLUSTER_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
+    let _guard = CLUSTER_LOCK.lock();
     let mut command = Command::new(env!("CARGO_BIN_EXE_kv-chaos"));
     command
         .args(arguments.split_whitespace())

@@ -7,10 +7,11 @@ use std::collections::{BTreeSet, VecDeque};
 use std::io;
 use std::ops::ControlFlow;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use meridian_client::{Client, DEFAULT_KEYSPACE};
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 
 use super::key_parts::KeyPart;
@@ -49,7 +50,7 @@ struct Checkpoints(Arc<Mutex<VecDeque<(u64, ScanState)>>>);
 
 impl Checkpoints {
     fn lock(&self) -> MutexGuard<'_, VecDeque<(u64, ScanState)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Returns the last state from which a scan reaches the record `number`, and discards the earlier states.

@@ -7,12 +7,12 @@
 use std::fs::File;
 use std::io::{self, Cursor, Read};
 use std::path::{Path, PathBuf};
-use std::sync::Mutex;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
 use std::time::Duration;
 
 use az::SaturatingAs;
 use bytes::Bytes;
+use parking_lot::Mutex;
 
 pub(super) type ByteReader = Box<dyn Read + Send>;
 
@@ -96,7 +96,7 @@ impl RawInput {
         else {
             return self.peek();
         };
-        let rest = rest.lock().ok().and_then(|mut rest| rest.take());
+        let rest = rest.lock().take();
         let rest = rest.expect("an input stream is consumed only once");
         Ok(Box::new(Cursor::new(buffered.clone()).chain(rest)))
     }

@@ -5,9 +5,9 @@
 //! can repeat its last request, because using a cursor removes only the cursor before it.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 
 use meridian_proto::kv::v1 as kv;
+use parking_lot::Mutex;
 
 use crate::limits::REDIS_CURSORS_MAX;
 
@@ -47,7 +47,7 @@ impl ScanCursors {
     }
 
     pub(super) fn register(&self, position: ScanPosition) -> u64 {
-        let mut table = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut table = self.0.lock();
         let previous = position
             .previous
             .and_then(|cursor| table.positions.get(&cursor));
@@ -64,7 +64,7 @@ impl ScanCursors {
     }
 
     pub(in crate::redis) fn find(&self, cursor: u64) -> Option<ScanPosition> {
-        let table = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let table = self.0.lock();
         table.positions.get(&cursor).cloned()
     }
 }

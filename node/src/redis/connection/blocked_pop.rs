@@ -1,9 +1,10 @@
 //! The state of the commands that wait for an element, such as `BRPOP`.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::Instant;
 
@@ -22,7 +23,7 @@ pub(in crate::redis) struct PopQueues(Mutex<BTreeMap<QueueId, Weak<QueueLock>>>)
 
 impl PopQueues {
     pub(super) fn join(&self, database: usize, keys: &[Bytes]) -> Arc<QueueLock> {
-        let mut queues = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut queues = self.0.lock();
         // Copy the keys, so that they do not keep a connection's read buffer alive.
         let id = (
             database,

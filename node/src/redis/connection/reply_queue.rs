@@ -7,10 +7,11 @@
 //! * A client that stops reading is disconnected, and sooner if the node is short of memory
 //!   (`memory::client_buffers`).
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
+use parking_lot::Mutex;
 use tokio::io::{AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::Notify;
 use tokio::time::timeout;
@@ -66,7 +67,7 @@ impl ReplyQueue {
 
     /// Queues a reply, and returns its encoded size.
     pub(in crate::redis) fn push(&self, reply: &Reply, protocol: RespVersion) -> usize {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         if inner.state != ReplyQueueStatus::Open {
             return 0;
         }
@@ -82,7 +83,7 @@ impl ReplyQueue {
     /// Queues a pub/sub message. A publisher cannot wait for free capacity, so the connection is
     /// aborted if the queue is already too large.
     pub(in crate::redis) fn push_message(&self, reply: &Reply, protocol: RespVersion) {
-        let is_memory_short = self.lock().charge.buffers().is_full();
+        let is_memory_short = self.inner.lock().charge.buffers().is_full();
         let bytes_max = if is_memory_short {
             REDIS_REPLIES_BYTES_MAX
         } else {
@@ -95,7 +96,7 @@ impl ReplyQueue {
     }
 
     pub(in crate::redis) fn size_bytes(&self) -> usize {
-        self.lock().buffer.len()
+        self.inner.lock().buffer.len()
     }
 
     /// Waits until the queue holds at most `bytes` bytes.
@@ -108,7 +109,7 @@ impl ReplyQueue {
     /// Marks the end of the output. The queued replies are still sent, and later ones are
     /// discarded.
     pub(super) fn close(&self) {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         if inner.state == ReplyQueueStatus::Open {
             inner.state = ReplyQueueStatus::Closed;
         }
@@ -116,7 +117,7 @@ impl ReplyQueue {
     }
 
     pub(in crate::redis) fn is_aborted(&self) -> bool {
-        self.lock().state == ReplyQueueStatus::Aborted
+        self.inner.lock().state == ReplyQueueStatus::Aborted
     }
 
     /// Writes the queue to `client` until the queue is closed and empty, or the connection is
@@ -144,7 +145,7 @@ impl ReplyQueue {
     async fn next_chunks(&self) -> Option<impl Buf + use<>> {
         loop {
             {
-                let mut inner = self.lock();
+                let mut inner = self.inner.lock();
                 let unsent = inner.buffer.len();
                 inner.charge.shrink_to(unsent);
 
@@ -166,7 +167,7 @@ impl ReplyQueue {
     }
 
     fn abort(&self) {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         inner.state = ReplyQueueStatus::Aborted;
         inner.buffer = OutputBuffer::default();
         inner.charge.shrink_to(0);
@@ -174,10 +175,6 @@ impl ReplyQueue {
         self.aborted.notify_one();
         self.drained.notify_one();
         self.pushed.notify_one();
-    }
-
-    fn lock(&self) -> MutexGuard<'_, ReplyQueueState> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Instant;
 
 use meridian_proto::admin::v1::ReportedClient;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::redis::commands;
 use crate::redis::connection::reply_queue::ReplyQueue;
@@ -36,7 +37,7 @@ struct ClientState {
 }
 
 fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }
 
 impl ClientList {

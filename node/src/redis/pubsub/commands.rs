@@ -2,11 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use meridian_core::catalog::users::Permission;
 use meridian_proto::peer::v1::SubscribedRequest;
+use parking_lot::Mutex;
 
 use super::permissions;
 use super::subscriptions::{SessionSubscriptions, SubscriberHandle};

@@ -1,11 +1,12 @@
 //! The subscriptions of one connection, and the delivery of messages to it.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use meridian_core::catalog::users::Permission;
 use meridian_proto::peer::v1::Published;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::access::{Principal, ProtectedResource};
 use crate::node_state::NodeState;
@@ -48,7 +49,7 @@ impl std::fmt::Debug for SubscriberHandle {
 
 impl SubscriberHandle {
     pub(super) fn login(&self) -> MutexGuard<'_, (Principal, RespVersion)> {
-        self.login.lock().unwrap_or_else(PoisonError::into_inner)
+        self.login.lock()
     }
 
     /// Returns whether `principal` may receive `message`. The check uses the publisher's keyspace,

@@ -1,8 +1,10 @@
 //! An in-memory LRU cache of the compiled scripts that this node has used most recently.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 
 use super::compilation::Script;
 use crate::limits::{REDIS_SCRIPT_CACHE_BYTES_MAX, REDIS_SCRIPTS_SHARED_MAX};
@@ -59,15 +61,11 @@ struct CacheState {
 pub(super) struct ScriptCache(Mutex<CacheState>);
 
 impl ScriptCache {
-    fn lock(&self) -> MutexGuard<'_, CacheState> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Returns the script `name`, if it is cached. `flushes` is the number of times that
     /// `SCRIPT FLUSH` has deleted this node's script files; if it has increased, the cache is
     /// cleared first.
     pub(super) fn find(&self, name: &str, flushes: u64) -> Option<Arc<Script>> {
-        let mut state = self.lock();
+        let mut state = self.0.lock();
         if flushes > state.flushes {
             *state = CacheState {
                 flushes,
@@ -84,7 +82,7 @@ impl ScriptCache {
     /// Adds a script, and evicts the least recently used scripts while the cache exceeds its size
     /// limit.
     pub(super) fn add(&self, script: &Arc<Script>) {
-        let mut state = self.lock();
+        let mut state = self.0.lock();
         state.uses += 1;
         let entry = CachedScript {
             script: Arc::clone(script),
@@ -110,7 +108,7 @@ impl ScriptCache {
     /// Returns whether a script should be stored and sent to peers now. If so, records that it has
     /// been shared.
     pub(super) fn begin_sharing(&self, name: &str, sent_by: ScriptSourceCommand) -> bool {
-        let (mut state, now) = (self.lock(), Instant::now());
+        let (mut state, now) = (self.0.lock(), Instant::now());
         let shared_at = state.scripts.get(name).and_then(|entry| entry.shared_at);
         if shared_at.is_some_and(|at| now - at < RESHARE_INTERVAL) {
             return false;

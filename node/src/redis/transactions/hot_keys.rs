@@ -4,9 +4,9 @@
 //! such as from a hash collision, therefore costs only time.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use meridian_core::catalog::key_hash;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 use super::steps::TxnStep;
@@ -124,7 +124,7 @@ impl HotKeys {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, Mark>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -11,9 +11,10 @@
 //! Memory bound: each connection has at most one transaction here.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 
 /// A keyspace and one of its keys.
@@ -160,7 +161,7 @@ impl<T, R> KeyQueue<T, R> {
     }
 
     fn lock(&self) -> MutexGuard<'_, QueueState<T, R>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -10,12 +10,13 @@
 
 use std::collections::VecDeque;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
 use futures::Stream;
 use meridian_proto::kv::v1 as kv;
 use meridian_proto::trace::{TRACEPARENT_SEPARATOR, trace_id};
+use parking_lot::Mutex;
 use prost::Message as _;
 use tokio::sync::{Notify, watch};
 use tonic::{Request, Status, Streaming};
@@ -93,18 +94,12 @@ impl OperateState {
 
     fn push_outcome(&self, outcome: kv::Outcome) {
         let charge = self.account.charge(outcome.encoded_len());
-        self.encoded
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .push((outcome, charge));
+        self.encoded.lock().push((outcome, charge));
         self.replies.wake();
     }
 
     fn end_input(&self, result: Result<(), Status>) {
-        *self
-            .input_ended
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner) = Some(result);
+        *self.input_ended.lock() = Some(result);
         self.replies.wake();
     }
 
@@ -468,7 +463,7 @@ impl OperateResponder {
             }
         }
         let encoded = &self.state.encoded;
-        let encoded = std::mem::take(&mut *encoded.lock().unwrap_or_else(PoisonError::into_inner));
+        let encoded = std::mem::take(&mut *encoded.lock());
         outcomes.extend(encoded.into_iter().map(|(outcome, _)| outcome));
         let limit = self.state.size_limit;
         let sized = outcomes
@@ -506,12 +501,7 @@ impl OperateResponder {
     /// Returns the stream's final status if the stream should end now. It ends cleanly only when
     /// all outcomes have been sent and no more operations will arrive.
     fn final_status(&self) -> Option<Result<(), Status>> {
-        let ended = self
-            .state
-            .input_ended
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone();
+        let ended = self.state.input_ended.lock().clone();
         let idle = self.state.in_flight.load(Ordering::Relaxed) == 0;
         match ended {
             Some(Err(status)) => Some(Err(status)),

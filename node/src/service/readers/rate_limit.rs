@@ -4,9 +4,9 @@
 //! A page is charged after it has been read, and its cost delays the following pages. No credit
 //! accumulates while the limiter is idle.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, sleep_until, timeout};
 
@@ -58,9 +58,7 @@ impl ParallelReadLimiter {
     }
 
     fn lock_next_allowed(&self) -> MutexGuard<'_, Instant> {
-        self.next_allowed
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.next_allowed.lock()
     }
 }
 

@@ -8,7 +8,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use meridian_core::Error;
@@ -16,6 +16,7 @@ use meridian_core::api::cache_invalidation::{ChangePosition, InvalidationQuery};
 use meridian_core::api::request::{Query, Read, ReadLevel, ReadResult, Response};
 use meridian_core::api::watch::ChangesRequest;
 use meridian_core::ids::GroupId;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
@@ -106,7 +107,7 @@ impl KeyWaiters {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<GroupId, WaitersByKey>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -4,13 +4,14 @@
 //! there are. It runs for as long as a watcher holds its handle.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use meridian_core::Error;
 use meridian_core::api::watch::{ChangesRequest, WatchResult};
 use meridian_core::ids::GroupId;
 use meridian_core::reads::watch::ChangePosition;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
@@ -40,7 +41,7 @@ impl RemoteShardPollers {
         calls: &Arc<CoreClient>,
         group: GroupId,
     ) -> Arc<RemoteShardPoller> {
-        let mut pollers = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut pollers = self.0.lock();
         if let Some(running) = pollers.get(&group).and_then(Weak::upgrade) {
             return running;
         }

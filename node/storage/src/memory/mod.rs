@@ -16,11 +16,9 @@
 
 mod simulated_disk;
 
-use std::sync::{Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
-
 use bytes::Bytes;
+use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
-use crate::background_read::lock;
 use crate::{
     Batch, Durability, Engine, EngineStats, Read, ReadJob, ScanCallback, StorageError, View,
 };
@@ -96,7 +94,7 @@ impl MemoryEngine {
 
     /// Runs the background reads that were held so far, and sets whether later ones are held.
     pub fn hold_background_reads(&self, is_held: bool) {
-        let held = std::mem::replace(&mut *lock(&self.held_reads), is_held.then(Vec::new));
+        let held = std::mem::replace(&mut *self.held_reads.lock(), is_held.then(Vec::new));
         held.into_iter().flatten().for_each(ReadJob::run);
     }
 
@@ -129,14 +127,12 @@ impl MemoryEngine {
         self.len() == 0
     }
 
-    // Lock poisoning can be ignored, because nothing panics while the lock is held. A visitor may
-    // panic, but it runs on a snapshot.
     fn write_disk(&self) -> RwLockWriteGuard<'_, SimulatedDisk> {
-        self.disk.write().unwrap_or_else(PoisonError::into_inner)
+        self.disk.write()
     }
 
     fn read_disk(&self) -> RwLockReadGuard<'_, SimulatedDisk> {
-        self.disk.read().unwrap_or_else(PoisonError::into_inner)
+        self.disk.read()
     }
 
     /// Returns a snapshot to scan. The scan holds no lock, so its callback may use the engine.
@@ -179,7 +175,7 @@ impl Engine for MemoryEngine {
     }
 
     fn schedule_read(&self, job: ReadJob) {
-        if let Some(held) = &mut *lock(&self.held_reads) {
+        if let Some(held) = &mut *self.held_reads.lock() {
             held.push(job);
         } else {
             job.run();

@@ -6,9 +6,9 @@
 
 use std::collections::VecDeque;
 use std::ops::ControlFlow;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 
 use super::column_family::ColumnFamilyId;
 use super::free_space::FreeSpace;
@@ -43,7 +43,7 @@ impl SharedDb {
         let (from, to) = (from.clone(), to.clone());
         let sequence = self.db.latest_sequence_number();
 
-        let mut ranges = self.lock_deleted_ranges();
+        let mut ranges = self.deleted_ranges.lock();
         if ranges.len() >= RANGES_MAX {
             ranges.pop_front();
         }
@@ -56,7 +56,8 @@ impl SharedDb {
             SCARCE_RANGE_BYTES_MIN
         } else {
             // Only the erasure of a shard remains. A truncated log gets further writes, which compact it.
-            self.lock_deleted_ranges()
+            self.deleted_ranges
+                .lock()
                 .retain(|range| range.to.len() <= KIND_AND_SHARD_BYTES);
             RANGE_BYTES_MIN
         };
@@ -68,7 +69,7 @@ impl SharedDb {
         let oldest = oldest.filter(|sequence| *sequence > 0).unwrap_or(u64::MAX);
 
         // A compaction frees nothing that a snapshot still reads, so such ranges stay in the queue.
-        let mut ranges = self.lock_deleted_ranges();
+        let mut ranges = self.deleted_ranges.lock();
         let count = ranges
             .iter()
             .take_while(|range| range.sequence <= oldest)
@@ -104,11 +105,5 @@ impl SharedDb {
             }
         }
         Ok(())
-    }
-
-    fn lock_deleted_ranges(&self) -> MutexGuard<'_, VecDeque<DeletedRange>> {
-        self.deleted_ranges
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,11 +1,12 @@
 //! The threads that run background reads. Callers bound the queue, because they hold the results.
 
+use std::sync::Arc;
 use std::sync::mpsc::{SendError, Sender, channel};
-use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 
+use parking_lot::Mutex;
+
 use super::background_threads;
-use crate::background_read::lock;
 use crate::{ReadJob, StorageError};
 
 /// The number of concurrent reads. It hides a disk's latency, and leaves most of its queue to clients.
@@ -24,7 +25,7 @@ impl ReadThreads {
 
         let spawn = |_| {
             let jobs = Arc::clone(&jobs);
-            let next_job = move || lock(&jobs).recv().ok();
+            let next_job = move || jobs.lock().recv().ok();
             background_threads::spawn("store-read", move || {
                 std::iter::from_fn(next_job).for_each(ReadJob::run);
             })

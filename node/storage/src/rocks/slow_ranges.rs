@@ -4,8 +4,8 @@
 //! scans have wasted as much time in it as that takes, which at most doubles the cost in the worst case.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use rocksdb::perf::{PerfContext, PerfMetric, PerfStatsLevel, set_perf_stats};
 
 use super::options::KIND_AND_SHARD_BYTES;
@@ -54,7 +54,7 @@ pub(super) struct SlowRanges(Mutex<BTreeMap<Vec<u8>, SlowRange>>);
 
 impl SlowRanges {
     pub(super) fn record(&self, from: &[u8], to: &[u8], skips: u64) {
-        let mut ranges = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut ranges = self.0.lock();
         if ranges.len() >= RANGES_MAX {
             ranges.clear();
         }
@@ -72,7 +72,7 @@ impl SlowRanges {
 
     /// Removes and returns the range with the most skips, if they have cost as much as rewriting `cost_bytes`.
     pub(super) fn take_due(&self, cost_bytes: impl FnOnce(&SlowRange) -> u64) -> Option<SlowRange> {
-        let mut ranges = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut ranges = self.0.lock();
         let (prefix, worst) = ranges.iter().max_by_key(|(_, range)| range.skips)?;
         let prefix = (worst.skips.saturating_mul(BYTES_PER_SKIP) >= cost_bytes(worst))
             .then(|| prefix.clone())?;

@@ -6,9 +6,10 @@ use std::fs::File;
 use std::io::ErrorKind;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use az::SaturatingAs;
+use parking_lot::Mutex;
 
 use super::errors;
 use super::free_space::SpaceBudget;
@@ -82,13 +83,15 @@ impl DiskValueFiles {
 
     /// Returns a handle to a file, and opens the file if it is not cached.
     fn file_handle(&self, number: u32) -> Result<Arc<File>, StorageError> {
-        if let Some((_, file)) = lock(&self.newest_files)
+        if let Some((_, file)) = self
+            .newest_files
+            .lock()
             .iter()
             .find(|(cached, _)| *cached == number)
         {
             return Ok(Arc::clone(file));
         }
-        let mut open = lock(&self.open_files);
+        let mut open = self.open_files.lock();
         let index = open.iter().position(|(cached, _)| *cached == number);
         let file = match index.and_then(|index| open.remove(index)) {
             Some((_, file)) => file,
@@ -106,11 +109,6 @@ impl DiskValueFiles {
         let file = File::options().read(true).write(true).open(&path);
         file.map_err(|error| errors::from_read("open", &path, &error))
     }
-}
-
-// Lock poisoning can be ignored, because nothing panics while a lock is held.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Parses the number from a file name such as `000012.values`.
@@ -155,7 +153,7 @@ impl ValueFileBackend for DiskValueFiles {
             self.remove(number);
             return Err(fail(error));
         }
-        let mut created = lock(&self.newest_files);
+        let mut created = self.newest_files.lock();
         created.push_back((number, Arc::new(file)));
         if created.len() > NEWEST_OPEN_FILES_MAX {
             created.pop_front();
@@ -191,7 +189,7 @@ impl ValueFileBackend for DiskValueFiles {
 
     fn remove(&self, number: u32) {
         for files in [&self.newest_files, &self.open_files] {
-            lock(files).retain(|(cached, _)| *cached != number);
+            files.lock().retain(|(cached, _)| *cached != number);
         }
         let path = self.path(number);
         if let Err(error) = std::fs::remove_file(&path)

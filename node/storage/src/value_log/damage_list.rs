@@ -6,9 +6,9 @@
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 
 use crate::StorageError;
 
@@ -42,13 +42,8 @@ struct DamageListState {
 }
 
 impl DamageList {
-    // Lock poisoning can be ignored, because nothing panics while the lock is held.
-    fn state(&self) -> MutexGuard<'_, DamageListState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(super) fn add(&self, key: &[u8], file: u32, error: &StorageError) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if state.records.len() < RECORDS_MAX || state.records.contains_key(key) {
             let record = DamagedRecord {
                 key: Bytes::copy_from_slice(key),
@@ -60,23 +55,23 @@ impl DamageList {
     }
 
     pub(super) fn remove(&self, key: &[u8]) {
-        self.state().records.remove(key);
+        self.state.lock().records.remove(key);
     }
 
     pub(super) fn records(&self) -> Vec<DamagedRecord> {
-        self.state().records.values().cloned().collect()
+        self.state.lock().records.values().cloned().collect()
     }
 
     /// Returns `true` if any record in the list points to a damaged value in `file`.
     pub(super) fn has_file(&self, file: u32) -> bool {
-        let state = self.state();
+        let state = self.state.lock();
         state.records.values().any(|record| record.file == file)
     }
 
     /// Returns the keys of up to `count` damaged records to read again. Successive calls cycle
     /// through the whole list.
     pub(super) fn next_keys(&self, count: usize) -> Vec<Bytes> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let from = state
             .cursor
             .take()

@@ -23,10 +23,10 @@
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
-use std::sync::{Mutex, PoisonError};
 
 use az::SaturatingAs;
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::pointer::{self, ExternalValue, ValuePointer};
 use super::{ValueLogEngine, back_references};
@@ -175,9 +175,9 @@ impl ValueLogEngine {
         Ok(oldest.is_some())
     }
 
-    fn lock_estimates(&self) -> std::sync::MutexGuard<'_, BTreeMap<u32, LiveDataEstimate>> {
+    fn lock_estimates(&self) -> MutexGuard<'_, BTreeMap<u32, LiveDataEstimate>> {
         let files = &self.gc_estimates.files;
-        files.lock().unwrap_or_else(PoisonError::into_inner)
+        files.lock()
     }
 
     /// Returns the file that is most worth collecting, or `None` if no file is worth it.

@@ -2,9 +2,9 @@
 //! bytes, and tests can corrupt individual bytes.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use az::SaturatingAs;
+use parking_lot::Mutex;
 
 use super::pointer::corruption_error;
 use super::value_files::ValueFileBackend;
@@ -25,15 +25,10 @@ pub struct MemoryFiles {
 }
 
 impl MemoryFiles {
-    // Lock poisoning can be ignored, because nothing panics while the lock is held.
-    fn files(&self) -> MutexGuard<'_, BTreeMap<u32, MemoryValueFile>> {
-        self.files.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Simulates a power loss: the bytes that were appended to each file since its last sync are
     /// replaced by garbage.
     pub fn crash(&self) {
-        for file in self.files().values_mut() {
+        for file in self.files.lock().values_mut() {
             let torn = file.bytes.iter_mut().skip(file.synced_len);
             torn.for_each(|byte| *byte = !*byte);
             file.synced_len = file.bytes.len();
@@ -42,7 +37,7 @@ impl MemoryFiles {
 
     /// Inverts the byte at `offset` in file `number`, if that byte exists.
     pub fn corrupt(&self, number: u32, offset: usize) {
-        let mut files = self.files();
+        let mut files = self.files.lock();
         if let Some(file) = files.get_mut(&number)
             && let Some(byte) = file.bytes.get_mut(offset)
         {
@@ -55,14 +50,15 @@ impl MemoryFiles {
     pub fn is_corrupted(&self, number: u32, range: std::ops::Range<u32>) -> bool {
         let is_in_range =
             |offset: &usize| u32::try_from(*offset).is_ok_and(|offset| range.contains(&offset));
-        self.files()
+        self.files
+            .lock()
             .get(&number)
             .is_some_and(|file| file.corrupted.iter().any(is_in_range))
     }
 
     /// Undoes every [`MemoryFiles::corrupt`], like an operator who restores the files from a copy.
     pub fn restore(&self) {
-        for file in self.files().values_mut() {
+        for file in self.files.lock().values_mut() {
             for offset in std::mem::take(&mut file.corrupted) {
                 if let Some(byte) = file.bytes.get_mut(offset) {
                     *byte = !*byte;
@@ -76,7 +72,7 @@ impl MemoryFiles {
         number: u32,
         action: impl FnOnce(&mut MemoryValueFile) -> T,
     ) -> Result<T, StorageError> {
-        let mut files = self.files();
+        let mut files = self.files.lock();
         let missing = || corruption_error(format!("value file {number} is missing"));
         files.get_mut(&number).map(action).ok_or_else(missing)
     }
@@ -85,7 +81,7 @@ impl MemoryFiles {
 impl ValueFileBackend for MemoryFiles {
     fn list(&self) -> Result<Vec<(u32, u64)>, StorageError> {
         let len = |file: &MemoryValueFile| file.bytes.len().saturating_as::<u64>();
-        let files = self.files();
+        let files = self.files.lock();
         Ok(files
             .iter()
             .map(|(number, file)| (*number, len(file)))
@@ -93,7 +89,7 @@ impl ValueFileBackend for MemoryFiles {
     }
 
     fn create(&self, number: u32) -> Result<(), StorageError> {
-        let replaced = self.files().insert(number, MemoryValueFile::default());
+        let replaced = self.files.lock().insert(number, MemoryValueFile::default());
         assert!(
             replaced.is_none(),
             "internal error: a value file with this number already exists"
@@ -137,6 +133,6 @@ impl ValueFileBackend for MemoryFiles {
     }
 
     fn remove(&self, number: u32) {
-        self.files().remove(&number);
+        self.files.lock().remove(&number);
     }
 }

@@ -14,9 +14,9 @@
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
+use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use crate::{Batch, Op};
 
@@ -79,9 +79,8 @@ impl Drop for InFlightWrite<'_> {
 }
 
 impl RelocationTracker {
-    // Lock poisoning can be ignored: only the underlying engine can panic while the lock is held.
     fn state(&self) -> MutexGuard<'_, RelocationState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Registers the start of a write, and keeps GC from rewriting the keys that `batch` changes
@@ -105,10 +104,7 @@ impl RelocationTracker {
         let old_epoch = state.epoch;
         state.epoch = !old_epoch;
         while *state.in_flight_mut(old_epoch) > 0 {
-            state = self
-                .write_finished
-                .wait(state)
-                .unwrap_or_else(PoisonError::into_inner);
+            self.write_finished.wait(&mut state);
         }
     }
 

@@ -11,10 +11,11 @@
 //!   Each takes tens of milliseconds on some disks, and one view can pin thousands of files.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 
 use az::SaturatingAs;
+use parking_lot::{Mutex, RwLock};
 
 use super::dedup_cache::DedupCache;
 use super::pointer::{ValuePointer, corruption_error};
@@ -155,10 +156,6 @@ pub(super) struct ValueFiles {
     dedup: Mutex<DedupCache>,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl ValueFiles {
     pub(super) fn open(
         dir: Arc<dyn ValueFileBackend>,
@@ -194,7 +191,7 @@ impl ValueFiles {
     /// Pins the current files (prevents their deletion), and runs `action` while no file can be
     /// added or removed. Returns the pinned files and the result of `action`.
     pub(super) fn pin_while<T>(&self, action: impl FnOnce() -> T) -> (PinnedFiles, T) {
-        let files = self.files.read().unwrap_or_else(PoisonError::into_inner);
+        let files = self.files.read();
         (Arc::clone(&files), action())
     }
 
@@ -208,7 +205,7 @@ impl ValueFiles {
         // Pin before reading the active file's number, so that a file created in between is not
         // mistaken for a sealed file.
         let pinned = self.pin();
-        let active = lock(&self.active).number;
+        let active = self.active.lock().number;
         let mut files = self.dir.list()?;
         files.retain(|(number, _)| Some(*number) != active && pinned.contains_key(number));
         Ok(files)
@@ -221,7 +218,7 @@ impl ValueFiles {
     /// Returns a pointer to a recently written copy of `value`, if there is one.
     pub(super) fn find_duplicate(&self, value: &[u8], checksum: u32) -> Option<ValuePointer> {
         let len = u32::try_from(value.len()).ok()?;
-        let pointer = lock(&self.dedup).find(checksum, len)?;
+        let pointer = self.dedup.lock().find(checksum, len)?;
         let mut stored = vec![0; value.len()];
         let file = self.pin().get(&pointer.file).cloned()?;
         // If the earlier copy is unreadable, the caller writes a new one.
@@ -242,7 +239,7 @@ impl ValueFiles {
         &self,
         values: &[(u32, &[u8])],
     ) -> Result<Vec<ValuePointer>, StorageError> {
-        let mut active = lock(&self.active);
+        let mut active = self.active.lock();
         let mut pointers = Vec::with_capacity(values.len());
         for (checksum, value) in values {
             let number = self.ensure_active_file(&mut active)?;
@@ -271,7 +268,7 @@ impl ValueFiles {
         // Creating a file takes an fsync. Do it before taking the write lock, so that readers do
         // not wait for it.
         self.dir.create(number)?;
-        let mut files = self.files.write().unwrap_or_else(PoisonError::into_inner);
+        let mut files = self.files.write();
         Arc::make_mut(&mut files).insert(number, Self::new_handle(&self.dir, number));
         *active = ActiveFile {
             number: Some(number),
@@ -289,7 +286,7 @@ impl ValueFiles {
                 .last()
                 .map_or(Ok(()), |last| self.sync_through(*last))?;
         }
-        let mut dedup = lock(&self.dedup);
+        let mut dedup = self.dedup.lock();
         for pointer in pointers {
             dedup.add(*pointer);
         }
@@ -299,14 +296,14 @@ impl ValueFiles {
     /// Makes a file durable up to the end of the value at `pointer`. A writer that waited for
     /// another thread's fsync often needs none of its own.
     fn sync_through(&self, pointer: ValuePointer) -> Result<(), StorageError> {
-        let mut sync_state = lock(&self.sync_state);
+        let mut sync_state = self.sync_state.lock();
         if let Some(failure) = &sync_state.failure {
             return Err(failure.clone());
         }
         if sync_state.covers(pointer) {
             return Ok(());
         }
-        let active = lock(&self.active);
+        let active = self.active.lock();
         let appended = (active.number == Some(pointer.file)).then_some((pointer.file, active.len));
         drop(active);
         let outcome = self.dir.sync(pointer.file);
@@ -320,21 +317,23 @@ impl ValueFiles {
     /// Evicts a file's values from the cache of recently written values, so that no new record
     /// points to the file.
     pub(super) fn evict_from_dedup(&self, number: u32) {
-        lock(&self.dedup).evict_file(number);
+        self.dedup.lock().evict_file(number);
     }
 
     /// Marks a file as obsolete. No record may point to it any more.
     pub(super) fn mark_obsolete(&self, number: u32) {
-        let mut files = self.files.write().unwrap_or_else(PoisonError::into_inner);
+        let mut files = self.files.write();
         if let Some(file) = Arc::make_mut(&mut files).remove(&number) {
             file.is_obsolete.store(true, Ordering::Release);
-            lock(&self.obsolete).push(file);
+            self.obsolete.lock().push(file);
         }
     }
 
     /// Deletes up to `files_max` obsolete files that no reader has pinned, and returns their number.
     pub(super) fn delete_unpinned(&self, files_max: usize) -> usize {
-        let unpinned: Vec<Arc<ValueFile>> = lock(&self.obsolete)
+        let unpinned: Vec<Arc<ValueFile>> = self
+            .obsolete
+            .lock()
             .extract_if(.., |file| Arc::strong_count(file) == 1)
             .take(files_max)
             .collect();

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use az::SaturatingAs;
 use meridian_client::Error;
+use parking_lot::{Mutex, MutexGuard};
 
 /// The number of violations that are described. One fault usually causes thousands.
 const VIOLATIONS_MAX: usize = 30;
@@ -54,7 +54,7 @@ impl LoadState {
     }
 
     pub(super) fn counts(&self) -> MutexGuard<'_, LoadCounts> {
-        self.counts.lock().unwrap_or_else(PoisonError::into_inner)
+        self.counts.lock()
     }
 
     pub(super) fn record<T>(&self, zone: usize, result: &Result<T, Error>) {
