@@ -21,8 +21,8 @@ use tonic::body::Body;
 use tonic_types::StatusExt as _;
 use tower::Service;
 
-use crate::connections::RemoteInfo;
-use crate::convert::ApiError;
+use super::RemoteInfo;
+use crate::api_error::ApiError;
 
 /// Maximum size of a request that is recorded in the audit log. These requests contain only names,
 /// or a keyspace's replication policy, which has a few numbers and zones.

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use super::denials::DenialRecorder;
 use super::principal::UserDirectory;
-use crate::convert::ApiError;
+use crate::api_error::ApiError;
 
 /// Proof that the caller has the permissions that a request needs.
 #[derive(Clone, Copy, Debug)]

@@ -1,7 +1,7 @@
 //! Metrics and audit log lines for denied requests.
 
-use crate::links::log_limiter::LogLimiter;
-use crate::metrics::{RejectionCounters, RejectionReason};
+use super::{RejectionCounters, RejectionReason};
+use crate::support::log_limiter::LogLimiter;
 
 /// Counts denied requests, and logs missing permissions at a limited rate.
 #[derive(Debug, Default)]

@@ -10,8 +10,7 @@ use tonic::body::Body;
 use tonic::service::Routes;
 use tower::Service;
 
-use super::{AccessFuture, AccessLayer, Principal};
-use crate::connections::RemoteInfo;
+use super::{AccessFuture, AccessLayer, Principal, RemoteInfo};
 
 /// A channel that passes requests directly to this node's services on behalf of one principal.
 /// tonic clients use it in place of a connection.

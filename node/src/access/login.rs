@@ -8,12 +8,12 @@ use base64::engine::general_purpose::STANDARD;
 use http::HeaderMap;
 use http::header::AUTHORIZATION;
 
+use super::RemoteInfo;
 use super::caller::{Caller, PasswordLogin};
 use super::passwords::PasswordService;
 use super::principal::{Principal, UserDirectory};
-use crate::access_rules::ClusterPolicy;
-use crate::connections::RemoteInfo;
-use crate::convert::ApiError;
+use crate::api_error::ApiError;
+use crate::cluster::access_rules::ClusterPolicy;
 
 /// Maximum number of cached logins per connection. A gateway may send the requests of several users
 /// over one connection.

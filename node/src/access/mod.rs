@@ -20,12 +20,15 @@ mod audit;
 mod authorize;
 mod caller;
 mod connection_principals;
+pub(crate) mod console_sessions;
 mod denials;
 mod in_process;
 mod login;
 mod passwords;
 mod principal;
 mod proxied_caller;
+mod rejection_counters;
+mod remote_info;
 mod rpc_policy;
 mod stream_revocation;
 
@@ -37,18 +40,18 @@ use http::{HeaderMap, Request, Response};
 use tonic::body::Body;
 use tower::{Layer, Service};
 
-use crate::connections::RemoteInfo;
-use crate::convert::ApiError;
+use crate::api_error::ApiError;
 
 pub(crate) use authorize::{Authorized, Permissions, ProtectedResource, RolePermissions};
 pub(crate) use caller::Caller;
-pub(crate) use connection_principals::ConnectionPrincipals;
 pub(crate) use denials::DenialRecorder;
 pub(crate) use in_process::InProcessChannel;
 pub(crate) use login::{log_in, log_in_with_password};
 pub(crate) use passwords::PasswordService;
 pub(crate) use principal::{Principal, UserDirectory};
 pub(crate) use proxied_caller::ProxiedCaller;
+pub(crate) use rejection_counters::{RejectionCounters, RejectionReason};
+pub(crate) use remote_info::RemoteInfo;
 pub(crate) use stream_revocation::while_authorized;
 
 /// Middleware that authenticates and authorizes calls to all gRPC services on a port.

@@ -20,7 +20,7 @@ use argon2::{Algorithm, Argon2, Params, Version};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
-use crate::convert::ApiError;
+use crate::api_error::ApiError;
 
 /// Maximum number of concurrent hash computations. Each uses 19 MiB, and one CPU for about 50 ms.
 const CONCURRENT_HASHES_MAX: usize = 2;

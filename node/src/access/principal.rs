@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use super::authorize::{Permissions, RolePermissions};
 use super::caller::Caller;
 use super::denials::DenialRecorder;
-use crate::access_rules::{AccessRules, ClusterPolicy};
+use crate::cluster::access_rules::{AccessRules, ClusterPolicy};
 
 /// This node's copy of the users and roles, and the policy for callers that are not registered
 /// users.

@@ -8,9 +8,9 @@ use http::{HeaderMap, HeaderValue};
 use meridian_tls::Identity;
 use serde::{Deserialize, Serialize};
 
+use super::RemoteInfo;
 use super::caller::{Caller, PasswordLogin};
 use super::principal::{Principal, UserDirectory};
-use crate::connections::RemoteInfo;
 
 const CALLER_KEY: &str = "proxy-caller";
 

@@ -18,7 +18,7 @@ use meridian_tls::Role;
 use super::Principal;
 use super::authorize::{Permissions, ProtectedResource};
 use super::caller::Caller;
-use crate::convert::ApiError;
+use crate::api_error::ApiError;
 
 const HEALTH: &str = "grpc.health.v1.Health";
 
@@ -279,7 +279,8 @@ mod tests {
     #[test]
     fn node_that_has_not_joined_reports_its_state_but_accepts_no_change() {
         let directory = crate::access::UserDirectory {
-            rules: tokio::sync::watch::channel(crate::access_rules::AccessRules::default()).1,
+            rules:
+                tokio::sync::watch::channel(crate::cluster::access_rules::AccessRules::default()).1,
             ..directory_with(Users::default(), true)
         };
         let operator = Principal::new(certificate("demo", Role::Operator), &directory);

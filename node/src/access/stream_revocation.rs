@@ -9,8 +9,8 @@ use tonic::Status;
 
 use super::authorize::Permissions;
 use super::principal::Principal;
-use crate::access_rules::AccessRules;
-use crate::convert::ApiError;
+use crate::api_error::ApiError;
+use crate::cluster::access_rules::AccessRules;
 
 type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 

@@ -10,8 +10,8 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
 
 use super::maybe_tls_stream::MaybeTlsStream;
+use super::tls::NodeTls;
 use crate::access::Caller;
-use crate::tls::NodeTls;
 
 /// Time allowed for a client to send its first byte and complete the TLS handshake. It covers many
 /// round trips.

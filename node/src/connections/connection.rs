@@ -2,7 +2,6 @@
 //! expires.
 
 use std::io::{self, IoSlice};
-use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,12 +11,12 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::{OwnedSemaphorePermit, oneshot, watch};
 use tokio::time::{Instant, Sleep, sleep, sleep_until};
-use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
+use tokio_util::sync::WaitForCancellationFutureOwned;
 use tonic::transport::server::Connected;
 
 use super::acceptor::Acceptor;
 use super::maybe_tls_stream::MaybeTlsStream;
-use crate::access::{Caller, ConnectionPrincipals};
+use crate::access::RemoteInfo;
 
 /// A connection that receives nothing for this long is closed. The server pings the client every 10
 /// s, so this affects only a client that has disappeared or has never sent anything.
@@ -30,25 +29,6 @@ const OVERFLOW_TIMEOUT: Duration = Duration::from_secs(5);
 /// Once the node stops, a connection that transfers nothing for this long is closed. Its requests have
 /// been answered by then, and a live client acknowledges the close within a round trip.
 const STOPPING_IDLE_TIMEOUT: Duration = Duration::from_millis(500);
-
-/// Information about the remote end of a connection. It is attached to each request on that
-/// connection.
-#[derive(Clone, Debug)]
-pub(crate) struct RemoteInfo {
-    pub(crate) address: SocketAddr,
-    pub(crate) caller: Caller,
-    pub(crate) within_limit: bool,
-    /// The time at which the client's certificate or this node's expires, whichever is earlier.
-    /// `None` for plain text.
-    pub(crate) cert_expiry: Option<Instant>,
-    /// Becomes `true` when the connection starts to close. Its streams then stop accepting requests
-    /// and finish.
-    pub(crate) closing: watch::Receiver<bool>,
-    /// The principals that have authenticated on this connection, with their permissions.
-    pub(crate) principals: Arc<ConnectionPrincipals>,
-    /// Cancelling this makes the connection fail as soon as it waits for the client.
-    pub(crate) eviction: CancellationToken,
-}
 
 /// An accepted connection. It holds a permit of its listener's connection limit until it is
 /// dropped.

@@ -16,6 +16,7 @@ pub(crate) mod framed;
 mod listen;
 mod maybe_tls_stream;
 mod serve;
+pub(crate) mod tls;
 
 use std::future::poll_fn;
 use std::io;
@@ -33,15 +34,15 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Status};
 
-use crate::access::Caller;
-use crate::convert::ApiError;
-use crate::links::log_limiter::LogLimiter;
+use crate::access::{Caller, RemoteInfo};
+use crate::api_error::ApiError;
+use crate::support::log_limiter::LogLimiter;
 
 use acceptor::AcceptedConnection;
 use maybe_tls_stream::MaybeTlsStream;
 
 pub(crate) use acceptor::Acceptor;
-pub(crate) use connection::{Connection, RemoteInfo};
+pub(crate) use connection::Connection;
 pub(crate) use listen::listen_on;
 pub(crate) use serve::{serve, wait_for_shutdown};
 
@@ -239,7 +240,7 @@ pub(crate) fn reject_if_over_limit(request: Request<()>) -> Result<Request<()>, 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tls::NodeTls;
+    use crate::connections::tls::NodeTls;
     use meridian_tls::AppProtocol;
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 

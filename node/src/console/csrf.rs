@@ -16,7 +16,7 @@ use axum::response::{IntoResponse as _, Response};
 
 use super::Console;
 use super::error::ConsoleError;
-use super::sessions::host_of;
+use crate::access::console_sessions::host_of;
 
 /// The Content Security Policy. It allows only the console's own files, and no requests to other
 /// origins.

@@ -68,7 +68,7 @@ impl IntoResponse for ConsoleError {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::convert::ApiError;
+    use crate::api_error::ApiError;
 
     #[test]
     fn error_mentions_a_possible_effect_only_if_there_is_one() {

@@ -43,7 +43,6 @@ mod resolved_value;
 mod routes;
 mod runbook;
 mod server;
-mod sessions;
 mod shard_summary;
 mod status_cache;
 mod time_series;
@@ -58,6 +57,7 @@ use az::SaturatingAs;
 use tonic::service::Routes;
 
 use crate::access::AccessLayer;
+use crate::access::console_sessions::ConsoleSessions;
 use crate::config::NodeConfig;
 use crate::core_client::CoreClient;
 use crate::links::StatusProvider;
@@ -68,7 +68,6 @@ use peer_samples::PeerSamples;
 use status_cache::StatusCache;
 
 pub(crate) use server::serve;
-pub(crate) use sessions::ConsoleSessions;
 
 /// The state that all console requests on this node share.
 pub(crate) struct Console {

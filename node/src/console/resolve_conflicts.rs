@@ -17,7 +17,7 @@ use super::conflicts::PAGE_KEYS;
 use super::encoding;
 use super::resolved_value::{ConflictResolution, ResolvedValue};
 use super::user::ConsoleUser;
-use crate::convert::api_error::op_id_to_wire;
+use crate::api_error::op_id_to_wire;
 use crate::convert::request_scope::RequestScope;
 use crate::service::fresh_op_id;
 

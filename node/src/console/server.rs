@@ -12,11 +12,11 @@ use axum::routing::{get, post};
 use serde_json::{Value, json};
 
 use super::error::ConsoleError;
-use super::sessions::ConsoleSession;
 use super::user::ConsoleUser;
 use super::{Console, csrf, runbook};
-use crate::access::{Caller, log_in_with_password};
-use crate::connections::{LimitedListener, RemoteInfo};
+use crate::access::console_sessions::ConsoleSession;
+use crate::access::{Caller, RemoteInfo, log_in_with_password};
+use crate::connections::LimitedListener;
 
 const SCRIPT: &str = concat!(
     include_str!("page/dom.js"),

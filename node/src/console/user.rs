@@ -7,9 +7,8 @@ use meridian_proto::admin::v1::usage_client::UsageClient;
 use meridian_proto::kv::v1::kv_client::KvClient;
 
 use super::Console;
-use super::sessions::ConsoleSession;
-use crate::access::InProcessChannel;
-use crate::connections::RemoteInfo;
+use crate::access::console_sessions::ConsoleSession;
+use crate::access::{InProcessChannel, RemoteInfo};
 use crate::limits::RESPONSE_BYTES_MAX;
 
 /// A logged-in user, with in-process gRPC clients that act on the user's behalf.

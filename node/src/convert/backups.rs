@@ -15,9 +15,9 @@ use meridian_core::ids::{KeyspaceId, ShardId};
 use meridian_core::limits::FIELD_SIZE_BYTES_MAX;
 use meridian_proto::admin::v1 as pb;
 
-use super::ApiError;
 use super::keyspace_policy::zone_id_by_name;
 use super::operations::{check_key, check_value};
+use crate::api_error::ApiError;
 
 /// Converts a backup's request for the keys of `shard` that changed since a given position in the
 /// shard's log.

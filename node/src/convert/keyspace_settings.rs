@@ -7,7 +7,7 @@ use meridian_core::catalog::wan_settings::ReadLeases;
 use meridian_core::catalog::{Catalog, Keyspace};
 use meridian_proto::admin::v1 as pb;
 
-use crate::convert::ApiError;
+use crate::api_error::ApiError;
 use crate::convert::keyspace_policy::{conflicts_from_wire, zone_id_by_name};
 
 /// Returns the settings that `policy` specifies. `current` supplies the omitted parts of a conflict

@@ -7,9 +7,9 @@ use meridian_core::ids::ShardId;
 use meridian_core::limits::{LEASE_NAME_BYTES_MAX, LEASE_TTL_MS_MAX, LEASE_TTL_MS_MIN};
 use meridian_proto::kv::v1 as kv;
 
-use super::api_error::ApiError;
 use super::request_scope::{PreparedRequest, RequestScope};
 use crate::access::{Authorized, ProtectedResource};
+use crate::api_error::ApiError;
 
 impl RequestScope<'_> {
     /// Validates and authorizes a request to acquire a lease, and returns it with the lease's

@@ -10,8 +10,8 @@ use meridian_core::error::EffectStatus;
 use meridian_core::limits::{FIELD_READ_FIELDS_MAX, FIELD_SIZE_BYTES_MAX};
 use meridian_proto::kv::v1 as kv;
 
-use super::api_error::ApiError;
 use super::request_scope::RequestScope;
+use crate::api_error::ApiError;
 
 /// Validates the field changes of a write and converts them to the write's content.
 pub(super) fn content_from_wire(

@@ -17,7 +17,7 @@ use meridian_core::collections::{check_change, check_ops};
 use meridian_proto::kv::v1 as kv;
 use meridian_proto::kv::v1::member_op::Action;
 
-use crate::convert::ApiError;
+use crate::api_error::ApiError;
 use crate::convert::request_scope::RequestScope;
 
 fn invalid(message: impl Into<String>) -> ApiError {

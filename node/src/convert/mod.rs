@@ -4,16 +4,17 @@
 //! typed value or a typed error, and never a panic.
 //!
 //! * `peer`: messages between nodes.
+//! * `cluster_file`: the zones and nodes that a joining or rebuilt node starts from.
 //! * `request_scope` and `operations`: client requests.
-//! * `responses` and `api_error`: responses and errors for clients.
+//! * `responses`: responses for clients.
 //! * `transactions`: transaction requests and responses.
 //! * `view_tokens`, `watch_revisions` and `sessions`: the tokens that identify a snapshot, a watch
 //!   position, and the writes that a client has seen.
 //! * `keyspace_policy`: the replication policies of keyspaces.
 
-pub(crate) mod api_error;
 pub(crate) mod backups;
 pub(crate) mod clocks;
+pub(crate) mod cluster_file;
 pub(crate) mod keyspace_policy;
 pub(crate) mod keyspace_settings;
 pub(crate) mod leases;
@@ -35,5 +36,3 @@ pub(crate) mod users;
 pub(crate) mod view_tokens;
 pub(crate) mod watch_revisions;
 pub(crate) mod wire_helpers;
-
-pub(crate) use api_error::ApiError;

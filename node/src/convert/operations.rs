@@ -15,9 +15,9 @@ use meridian_core::ids::ShardId;
 use meridian_core::limits::{KEY_SIZE_BYTES_MAX, VALUE_SIZE_BYTES_MAX};
 use meridian_proto::kv::v1 as kv;
 
-use super::api_error::ApiError;
 use super::request_scope::{PreparedRequest, RequestScope};
 use super::{leases, maps, view_tokens};
+use crate::api_error::ApiError;
 use crate::limits::{OP_ID_AHEAD_MS_MAX, SESSION_SIZE_BYTES_MAX};
 use meridian_core::catalog::feature_level::FeatureLevel;
 

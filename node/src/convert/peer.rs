@@ -21,11 +21,7 @@ use super::wire_helpers::{
     require_variant, u16_from_wire, u128_from_wire, u128_to_wire, unpack,
 };
 use super::{raft, replication};
-
-/// The `what` field of the `Error::TooLarge` that replaces a response that is too large to send
-/// between nodes. It distinguishes that case from an oversized argument when the error is converted
-/// for the client.
-pub(super) const OVERSIZED_RESPONSE: &str = "bytes of an answer between nodes";
+use crate::api_error::OVERSIZED_RESPONSE;
 
 /// Converts a message for sending to a peer.
 pub(crate) fn to_wire(message: PeerMessage) -> pb::PeerMessage {

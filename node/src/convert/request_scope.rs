@@ -12,9 +12,9 @@ use meridian_core::ids::ShardId;
 use meridian_core::limits::CONTEXT_SIZE_BYTES_MAX;
 use meridian_proto::routing::{HASH_TAGS_SUFFIX, SYNC_ONLY_SUFFIX};
 
-use super::api_error::ApiError;
 use crate::access::{Authorized, Permissions, ProtectedResource};
-use crate::clock::RequestTimes;
+use crate::api_error::ApiError;
+use crate::cluster::clock::RequestTimes;
 
 /// The context of one client operation: its keyspace, and the zone, time and permissions of the
 /// request. Tokens that the operation accepts or issues are valid only for this keyspace.

@@ -9,8 +9,8 @@ use meridian_core::catalog::conflict_policy::ConflictPolicy;
 use meridian_core::reads::watch::WatchedChange;
 use meridian_proto::kv::v1 as kv;
 
-use super::api_error::op_id_to_wire;
 use super::request_scope::RequestScope;
+use crate::api_error::op_id_to_wire;
 
 /// The metadata of a response: the node that served it, and the timestamp and session token that
 /// the client uses in its next requests.

@@ -18,10 +18,10 @@ use meridian_core::catalog::Catalog;
 use meridian_core::ids::{NodeId, ShardId};
 use meridian_proto::kv::v1 as kv;
 
-use super::api_error::ApiError;
 use super::operations::check_session;
 use super::request_scope::RequestScope;
 use super::responses::mirror_to_wire;
+use crate::api_error::ApiError;
 use crate::limits::SESSION_SIZE_BYTES_MAX;
 
 /// The token that a client sends to start a read-your-writes session.

@@ -19,8 +19,9 @@ use prost_types::{DescriptorProto, FileDescriptorSet};
 use raft::eraftpb;
 
 use super::request_scope::{PreparedRequest, RequestScope};
-use super::{ApiError, backups, peer};
+use super::{backups, peer};
 use crate::access::Permissions;
+use crate::api_error::ApiError;
 
 const UNKNOWN_VALUE: i32 = 77;
 

@@ -8,8 +8,8 @@ use meridian_core::catalog::users::{BUILT_IN_ROLES, GrantScope, Grants, Permissi
 use meridian_proto::admin::v1 as pb;
 use meridian_tls::{Identity, Role};
 
-use super::ApiError;
 use crate::access::{Caller, Principal, ProtectedResource, RolePermissions, UserDirectory};
+use crate::api_error::ApiError;
 
 fn invalid(message: &str) -> ApiError {
     ApiError::invalid("INVALID_ARGUMENT", message)

@@ -11,8 +11,8 @@ use meridian_core::api::transaction::ViewHandle;
 use meridian_core::catalog::Catalog;
 use meridian_core::ids::ShardId;
 
-use super::api_error::ApiError;
 use super::request_scope::RequestScope;
+use crate::api_error::ApiError;
 
 const TOKEN_VERSION: u8 = 1;
 const MAC_BYTES: usize = 16;

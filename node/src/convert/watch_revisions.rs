@@ -10,8 +10,8 @@ use meridian_core::reads::watch::ChangePosition;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-use super::api_error::ApiError;
 use super::request_scope::RequestScope;
+use crate::api_error::ApiError;
 
 const TOKEN_VERSION: u8 = 2;
 const MAC_BYTES: usize = 16;

@@ -14,8 +14,7 @@ use meridian_core::error::{EffectStatus, Error};
 use meridian_storage::{Batch, Durability, StorageError};
 
 use super::event_loop::{CoreThread, LoopControl};
-use super::response_queue::CompletedRequest;
-use super::response_queue::ResponseTicket;
+use super::response_queue::{CompletedRequest, ResponseTicket};
 use super::{CoreSubmission, InboxItem};
 
 /// Interval between retries of a write that failed because the disk is full.

@@ -32,8 +32,8 @@ use super::response_queue::ResponseTicket;
 use super::{CoreSubmission, Cores, FailedRead, Inbox, InboxDepth, InboxItem};
 use crate::limits::{TURN_BYTES_MAX, TURN_INPUTS_MAX};
 use crate::links::Links;
-use crate::links::log_limiter::LogLimiter;
 use crate::node_state::NodeState;
+use crate::support::log_limiter::LogLimiter;
 use crate::usage::Phase;
 
 /// The reason that the cores could not be started.

@@ -12,6 +12,7 @@
 //! outputs, `response_queue` collects responses, and `local_messages` passes messages between the
 //! cores of this node. `heartbeat_replay` keeps a long turn from causing elections.
 
+pub(crate) mod change_notifier;
 mod disk_full;
 mod event_loop;
 mod heartbeat_replay;
@@ -43,7 +44,7 @@ use crate::node_state::NodeState;
 
 pub(crate) use event_loop::{CoreStartError, start};
 pub(crate) use request_memory::RequestMemory;
-pub(crate) use response_queue::{CompletedRequest, RequestKind, ResponseQueue, ResponseTicket};
+pub(crate) use response_queue::{CompletedRequest, ResponseQueue, ResponseTicket};
 
 /// How long peer messages may wait for capacity in a core's inbox before they are dropped.
 const PEER_TIMEOUT: Duration = Duration::from_millis(500);

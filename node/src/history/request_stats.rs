@@ -15,7 +15,7 @@ use meridian_proto::peer::v1::Traffic;
 
 use super::pending_failures::{PendingFailure, PendingFailures, RETRY_WINDOW};
 use super::traffic;
-use crate::cores::RequestKind;
+use crate::usage::RequestKind;
 
 /// How an attempt of a client request ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -24,7 +24,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Waits for up to `APPLY_TIMEOUT` until this node has applied revision `target` of the cluster's
 /// users and roles, and returns the revision that it then has.
-pub(super) async fn await_users_revision(shared: &NodeState, target: u64) -> u64 {
+pub(crate) async fn await_users_revision(shared: &NodeState, target: u64) -> u64 {
     let mut rules = shared.watch_access_rules();
     let reached = rules.wait_for(|rules| rules.users.revision >= target);
     drop(timeout(APPLY_TIMEOUT, reached).await);

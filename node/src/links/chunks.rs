@@ -48,13 +48,13 @@ impl ChunkEncoder {
 }
 
 /// The receiving side of one connection.
-pub(super) struct ChunkDecoder {
+pub(crate) struct ChunkDecoder {
     decompressor: Decompressor<'static>,
     batch: BytesMut,
 }
 
 impl ChunkDecoder {
-    pub(super) fn new() -> io::Result<Self> {
+    pub(crate) fn new() -> io::Result<Self> {
         Ok(Self {
             decompressor: Decompressor::new()?,
             batch: BytesMut::new(),
@@ -62,7 +62,7 @@ impl ChunkDecoder {
     }
 
     /// Adds a chunk. After the last one, returns the encoded batch and its `through`.
-    pub(super) fn push(&mut self, chunk: Chunk) -> io::Result<Option<(Bytes, u64)>> {
+    pub(crate) fn push(&mut self, chunk: Chunk) -> io::Result<Option<(Bytes, u64)>> {
         let plain = if chunk.compressed {
             self.decompressor
                 .decompress(&chunk.data, CHUNK_BYTES_MAX)?

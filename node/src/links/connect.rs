@@ -15,8 +15,8 @@ use tonic::transport::{Channel, Endpoint};
 
 use super::peer_address::PeerAddress;
 use crate::config::TlsMode;
+use crate::connections::tls::NodeTls;
 use crate::limits::WINDOW_BYTES;
-use crate::tls::NodeTls;
 
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 const KEEPALIVE: Duration = Duration::from_secs(5);

@@ -31,13 +31,13 @@ use super::delay_queue::DelayQueue;
 use super::delivery_tracker::DeliveryTracker;
 use super::fault_injection::{FaultInjector, FaultRule, apply_faults, new_rng};
 use super::framing;
-use super::log_limiter::LogLimiter;
 use super::pacing::Pacer;
 use super::peer_address::PeerAddress;
 use super::send_queue::SendQueue;
 use crate::convert::peer;
 use crate::limits::{DATA_FRAME_BYTES_MAX, LINK_MESSAGE_BYTES_MAX};
 use crate::node_state::NodeState;
+use crate::support::log_limiter::LogLimiter;
 
 /// Interval between connection attempts, and between checks of the feature level.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);

@@ -18,14 +18,14 @@ use crate::limits::LINK_MESSAGE_BYTES_MAX;
 const SILENCE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A decoder of the batches on a framed connection.
-pub(super) struct FramedReader<S> {
+pub(crate) struct FramedReader<S> {
     frames: FramedRead<S, LengthDelimitedCodec>,
     silence_check: Interval,
     has_received: bool,
 }
 
 impl<S: AsyncRead + Unpin> FramedReader<S> {
-    pub(super) fn new(stream: S) -> Self {
+    pub(crate) fn new(stream: S) -> Self {
         let mut silence_check = interval_at(Instant::now() + SILENCE_INTERVAL, SILENCE_INTERVAL);
         silence_check.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut codec = LengthDelimitedCodec::builder();
@@ -40,7 +40,7 @@ impl<S: AsyncRead + Unpin> FramedReader<S> {
 
     /// Returns the next batch, or `None` once the peer has closed the connection. A malformed frame is
     /// an `InvalidArgument` error.
-    pub(super) async fn next(&mut self) -> Result<Option<Batch>, Status> {
+    pub(crate) async fn next(&mut self) -> Result<Option<Batch>, Status> {
         let frame = loop {
             tokio::select! {
                 biased;

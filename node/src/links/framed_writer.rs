@@ -20,8 +20,8 @@ use tokio::time::timeout;
 use super::connect::{CONNECT_TIMEOUT, is_plain_text_peer};
 use super::peer_address::PeerAddress;
 use crate::connections::framed::{ACCEPTED, PREFACE, Ticket};
+use crate::connections::tls::NodeTls;
 use crate::limits::FRAME_BYTES_MAX;
-use crate::tls::NodeTls;
 
 /// Time after which a write fails if it is incomplete. The keepalive of a gRPC connection detects a
 /// dead peer equally fast.

@@ -8,8 +8,8 @@
 use meridian_proto::peer::v1::{Batch, PeerMessage};
 use prost::Message as _;
 
-use super::log_limiter::LogLimiter;
 use crate::convert::peer;
+use crate::support::log_limiter::LogLimiter;
 
 /// Bytes reserved for the frame that wraps a batch.
 const FRAME_OVERHEAD_BYTES: usize = 64;

@@ -12,11 +12,11 @@ use tonic::Status;
 use super::peer_address::PeerAddress;
 
 /// The version of the `peer.v1` protocol that this build implements.
-pub(super) const PROTOCOL: u32 = 1;
+pub(crate) const PROTOCOL: u32 = 1;
 
 /// The reason that an incoming link was rejected.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-pub(super) enum LinkRejection {
+pub(crate) enum LinkRejection {
     /// The first frame is not a handshake.
     #[error("the peer's first frame is not a handshake")]
     NoHandshake,
@@ -67,7 +67,7 @@ pub(super) const fn grant_setting_to_wire(setting: GrantPolicy) -> GrantSetting 
     }
 }
 
-pub(super) const fn grant_setting_from_wire(setting: GrantSetting) -> GrantPolicy {
+pub(crate) const fn grant_setting_from_wire(setting: GrantSetting) -> GrantPolicy {
     match setting {
         GrantSetting::ByCertificate => GrantPolicy::ByCertificate,
         GrantSetting::Required => GrantPolicy::Required,
@@ -77,7 +77,7 @@ pub(super) const fn grant_setting_from_wire(setting: GrantSetting) -> GrantPolic
 
 /// Checks that the peer's certificate was issued to `node`, so that no node can impersonate
 /// another. A plain-text connection has no certificate to check.
-pub(super) fn check_certificate(
+pub(crate) fn check_certificate(
     presented: Option<&Identity>,
     node: &str,
 ) -> Result<(), LinkRejection> {
@@ -92,7 +92,7 @@ pub(super) fn check_certificate(
 
 /// Converts a rejection to the status that is sent to the peer. The code `NotFound` notifies a node
 /// that it was removed, after which it stops serving clients.
-pub(super) fn rejection_status(rejection: &LinkRejection, catalog: &Catalog) -> Status {
+pub(crate) fn rejection_status(rejection: &LinkRejection, catalog: &Catalog) -> Status {
     if let LinkRejection::UnknownNode { node } = rejection
         && catalog.has_removed(NodeId(*node))
     {
@@ -103,7 +103,7 @@ pub(super) fn rejection_status(rejection: &LinkRejection, catalog: &Catalog) -> 
 
 /// Validates a handshake and returns the sender's id and address. `address_of` looks up the address
 /// of a known node.
-pub(super) fn validate_handshake(
+pub(crate) fn validate_handshake(
     handshake: &Handshake,
     cluster: &str,
     this: NodeId,

@@ -8,36 +8,32 @@
 //! Invariants: each peer's send queue is bounded in messages and in bytes; a core thread never
 //! blocks on a link; malformed data closes only the stream that carried it.
 //!
-//! `outgoing` is the sending side and `incoming` the receiving side. `connect` opens TLS or
+//! `outgoing` is the sending side; the receiving side is `peer_service`. `connect` opens TLS or
 //! plain-text connections, `framing` handles oversized messages, and `fault_injection` holds the
 //! injected faults. `data_links` distributes messages by class, and `data_link` sends one class with
 //! `chunks`, `pacing` and `delivery_tracker`. Within a zone, batches bypass HTTP/2 through
 //! `framed_sender`, `framed_writer` and `framed_reader`. See `docs/internals/links.md`.
 
-mod acl_propagation;
-mod chunks;
+pub(crate) mod acl_propagation;
+pub(crate) mod chunks;
 mod connect;
 mod data_link;
 mod data_links;
 mod delay_queue;
 mod delivery_tracker;
 pub(crate) mod fault_injection;
-mod framed_reader;
+pub(crate) mod framed_reader;
 mod framed_sender;
 mod framed_writer;
 mod framing;
-mod handshake;
-mod incoming;
-mod join;
-pub(crate) mod log_limiter;
+pub(crate) mod handshake;
 mod outgoing;
 mod pacing;
-mod peer_address;
+pub(crate) mod peer_address;
 mod peer_rpc;
 mod peer_status;
 mod peer_versions;
 mod proxy_channels;
-mod rebuild;
 mod reconnect_policy;
 mod send_queue;
 
@@ -65,8 +61,6 @@ use peer_address::PeerAddress;
 use peer_versions::PeerVersions;
 
 pub(crate) use connect::connect_to;
-pub(crate) use incoming::PeerService;
-pub(crate) use join::join_response;
 pub(crate) use peer_rpc::{CallFailure, PeerRpcClient, RedisHandler};
 pub(crate) use peer_status::{PeerStatusSample, StatusProvider};
 pub(crate) use proxy_channels::ProxyChannels;
@@ -165,7 +159,7 @@ impl Links {
     ///
     /// The report is trusted only while this node is joining and has no catalog of its own. The
     /// current leader may have been added after this node received the member list.
-    fn address_from_handshake(
+    pub(crate) fn address_from_handshake(
         &self,
         handshake: &Handshake,
         zone: Option<ZoneId>,
@@ -181,7 +175,7 @@ impl Links {
     }
 
     /// Connects without delay to a peer that has just identified itself on an incoming link.
-    fn on_peer_connected(&self, node: NodeId, address: &PeerAddress) {
+    pub(crate) fn on_peer_connected(&self, node: NodeId, address: &PeerAddress) {
         if self.address_of(node).is_none() {
             self.upsert_peer(node, address.clone());
         }
@@ -291,7 +285,7 @@ impl Links {
     }
 
     /// Records the queueing that a peer reports in a batch on its main link.
-    fn record_peer_load(&self, peer: NodeId, batch: &Batch) {
+    pub(crate) fn record_peer_load(&self, peer: NodeId, batch: &Batch) {
         self.pacer.record_peer(peer, &batch.capped_zones);
         let outgoing = self.outgoing.read();
         if let Some(data) = outgoing.get(&peer).and_then(|link| link.data.as_ref()) {

@@ -36,16 +36,16 @@ use super::framed_sender::FramedSender;
 use super::framed_writer::FramedWriter;
 use super::framing;
 use super::handshake::{PROTOCOL, grant_setting_to_wire};
-use super::log_limiter::LogLimiter;
 use super::pacing::Pacer;
 use super::peer_address::PeerAddress;
 use super::reconnect_policy::ReconnectPolicy;
 use super::send_queue::SendQueue;
-use crate::clock::PeerClockReport;
+use crate::cluster::clock::PeerClockReport;
 use crate::convert::{clocks, peer};
 use crate::limits::{FRAME_BYTES_MAX, LINK_MESSAGE_BYTES_DEFAULT, LINK_MESSAGE_BYTES_MAX};
 use crate::node_state::NodeState;
-use crate::pubsub::PubSubMailbox;
+use crate::redis_state::pubsub::PubSubMailbox;
+use crate::support::log_limiter::LogLimiter;
 
 /// Interval at which a link that is blocked by fault injection checks whether the block was lifted,
 /// before it connects.

@@ -26,7 +26,7 @@ struct LinkAnnouncements {
 impl PeerVersions {
     /// Records the version information that `node` announced on a new link, and returns the link's
     /// number.
-    pub(super) fn on_link_opened(
+    pub(crate) fn on_link_opened(
         &self,
         node: NodeId,
         announcement: VersionAnnouncement,
@@ -43,7 +43,7 @@ impl PeerVersions {
 
     /// Records that a link has closed, and forgets the peer's version information unless a newer
     /// link has replaced that link.
-    pub(super) fn on_link_closed(&self, node: NodeId, link: u64, cores: &Cores) {
+    pub(crate) fn on_link_closed(&self, node: NodeId, link: u64, cores: &Cores) {
         let mut state = self.0.lock();
         if state
             .links

@@ -11,8 +11,8 @@ use tonic::transport::Channel;
 use super::Links;
 use super::connect::{endpoint, is_plain_text_peer};
 use super::peer_address::PeerAddress;
+use crate::connections::tls::NodeTls;
 use crate::limits::{PROXY_CONNECTION_WINDOW_BYTES, PROXY_STREAM_WINDOW_BYTES};
-use crate::tls::NodeTls;
 
 /// The channel to each node by name, with its peer address.
 #[derive(Debug, Default)]

@@ -11,7 +11,7 @@ type ByReceiver = Family<[(&'static str, String); 2], Gauge>;
 
 /// The gauges of the work that must keep pace with the writes.
 #[derive(Debug, Default)]
-pub(super) struct CatchUpMetrics {
+pub(crate) struct CatchUpMetrics {
     remaining: ByReceiver,
     gain: ByReceiver,
     eta: ByReceiver,
@@ -56,7 +56,7 @@ impl CatchUpMetrics {
         all.register("groups_cleanup_behind", behind, self.cleanup_behind.clone());
     }
 
-    pub(super) fn update(&self, groups: &[GroupStatus], catch_ups: &[CatchUp]) {
+    pub(crate) fn update(&self, groups: &[GroupStatus], catch_ups: &[CatchUp]) {
         let to_i64 = |number: u64| number.saturating_as::<i64>();
         let sum = |field: fn(&GroupStatus) -> u64| to_i64(groups.iter().map(field).sum());
         self.op_ids.set(sum(|group| group.op_ids));

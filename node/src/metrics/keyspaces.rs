@@ -16,9 +16,9 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::{Registry, Unit};
 
-use super::{Labels, kind_name, latency_histogram};
-use crate::cores::RequestKind;
+use super::{Labels, latency_histogram};
 use crate::history::{Attempt, AttemptOutcome};
+use crate::usage::RequestKind;
 
 /// The metrics that have the label `keyspace`, apart from those of replication and backups.
 #[derive(Debug)]
@@ -45,7 +45,7 @@ struct RequestSeries {
 fn latency_labels(keyspace: &str, kind: RequestKind) -> Labels<2> {
     [
         ("keyspace", keyspace.to_owned()),
-        ("kind", kind_name(kind).to_owned()),
+        ("kind", kind.name().to_owned()),
     ]
 }
 
@@ -149,7 +149,7 @@ impl KeyspaceMetrics {
         }
     }
 
-    pub(super) fn set_sizes(&self, sizes: &[KeyspaceSize], quota_ratios: Vec<(String, f64)>) {
+    pub(crate) fn set_sizes(&self, sizes: &[KeyspaceSize], quota_ratios: Vec<(String, f64)>) {
         let set = |family: &Family<Labels<1>, Gauge>, field: fn(&KeyspaceSize) -> u64| {
             family.clear();
             for size in sizes {

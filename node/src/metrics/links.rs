@@ -42,12 +42,12 @@ impl LinkMetrics {
         self.sent_bytes.get_or_create(&labels).clone()
     }
 
-    pub(super) fn clear_load(&self) {
+    pub(crate) fn clear_load(&self) {
         self.queue_delay.clear();
         self.saturated.clear();
     }
 
-    pub(super) fn set_load(&self, zone: String, queue_delay_ms: u64, is_saturated: bool) {
+    pub(crate) fn set_load(&self, zone: String, queue_delay_ms: u64, is_saturated: bool) {
         let labels = [("to", zone)];
         self.queue_delay
             .get_or_create(&labels)

@@ -5,13 +5,9 @@
 //! otherwise.
 
 mod catch_up;
-mod http;
 mod keyspaces;
 mod links;
-mod probes;
-mod rejections;
 mod resources;
-mod scrape;
 mod scrub;
 #[cfg(test)]
 mod tests;
@@ -29,12 +25,10 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::{Registry, Unit};
 
-use crate::cores::RequestKind;
+use crate::access::RejectionCounters;
+use crate::usage::RequestKind;
 
-pub(crate) use http::serve;
-pub(crate) use rejections::{RejectionCounters, RejectionReason};
 pub(crate) use resources::ConnectionCount;
-pub(crate) use scrape::Scraper;
 
 type Labels<const N: usize> = [(&'static str, String); N];
 
@@ -50,8 +44,8 @@ struct RequestKindLabel {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct KeyspaceLabel {
-    keyspace: String,
+pub(crate) struct KeyspaceLabel {
+    pub(crate) keyspace: String,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -60,30 +54,37 @@ struct DirectionLabel {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct ReplicationLabels {
-    to: String,
-    keyspace: String,
+pub(crate) struct ReplicationLabels {
+    pub(crate) to: String,
+    pub(crate) keyspace: String,
 }
 
 /// Labels that identify the node whose clock is measured. Prometheus uses the label `node` for the
 /// scraped node and renames an exported label of that name, so the name is also exported as
 /// `of_node`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct ClockLabels {
-    of_node: String,
-    of_zone: String,
-    node: String,
+pub(crate) struct ClockLabels {
+    pub(crate) of_node: String,
+    pub(crate) of_zone: String,
+    pub(crate) node: String,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct PeerLabels {
-    of_node: String,
-    of_zone: String,
+pub(crate) struct PeerLabels {
+    pub(crate) of_node: String,
+    pub(crate) of_zone: String,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct CoreLabel {
-    core: String,
+pub(crate) struct CoreLabel {
+    pub(crate) core: String,
+}
+
+/// The metric labels of a Redis command that the node has rejected although Redis would run it.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct RedisRejectionLabels {
+    keyspace: String,
+    reason: &'static str,
 }
 
 /// Upper bound of the first latency bucket, in seconds. The buckets range from 50 microseconds to
@@ -93,13 +94,13 @@ const LATENCY_BUCKETS: u16 = 19;
 
 /// The node's metrics.
 pub(crate) struct Metrics {
-    registry: Registry,
+    pub(crate) registry: Registry,
     /// The time at which the core threads last responded to a Prometheus scrape.
     ///
     /// The lock also serializes scrapes. A scrape removes obsolete series and sets the others
     /// again, and a concurrent scrape must not see that half done.
-    last_core_response: tokio::sync::Mutex<Instant>,
-    core_staleness: Gauge<f64, std::sync::atomic::AtomicU64>,
+    pub(crate) last_core_response: tokio::sync::Mutex<Instant>,
+    pub(crate) core_staleness: Gauge<f64, std::sync::atomic::AtomicU64>,
     requests: Family<OutcomeLabels, Counter>,
     latency: Family<RequestKindLabel, Histogram, fn() -> Histogram>,
     /// The series of `requests` and `latency` for each kind, so that a successful request hashes no labels.
@@ -113,45 +114,47 @@ pub(crate) struct Metrics {
     dropped: Family<DirectionLabel, Counter>,
     rejected_links: Counter,
     damaged: Counter,
-    damaged_records: Gauge,
-    lag_seconds: Family<ReplicationLabels, Gauge<f64, std::sync::atomic::AtomicU64>>,
-    lag_entries: Family<ReplicationLabels, Gauge>,
-    lag_unknown: Family<ReplicationLabels, Gauge>,
-    mirror_age_seconds: Family<ReplicationLabels, Gauge<f64, std::sync::atomic::AtomicU64>>,
-    mirror_stale_seconds: Family<KeyspaceLabel, Gauge<f64, std::sync::atomic::AtomicU64>>,
-    mirror_bytes: Family<ReplicationLabels, Gauge>,
-    backup_age_seconds: Family<KeyspaceLabel, Gauge<f64, std::sync::atomic::AtomicU64>>,
-    keyspace_shards: Family<KeyspaceLabel, Gauge>,
+    pub(crate) damaged_records: Gauge,
+    pub(crate) lag_seconds: Family<ReplicationLabels, Gauge<f64, std::sync::atomic::AtomicU64>>,
+    pub(crate) lag_entries: Family<ReplicationLabels, Gauge>,
+    pub(crate) lag_unknown: Family<ReplicationLabels, Gauge>,
+    pub(crate) mirror_age_seconds:
+        Family<ReplicationLabels, Gauge<f64, std::sync::atomic::AtomicU64>>,
+    pub(crate) mirror_stale_seconds:
+        Family<KeyspaceLabel, Gauge<f64, std::sync::atomic::AtomicU64>>,
+    pub(crate) mirror_bytes: Family<ReplicationLabels, Gauge>,
+    pub(crate) backup_age_seconds: Family<KeyspaceLabel, Gauge<f64, std::sync::atomic::AtomicU64>>,
+    pub(crate) keyspace_shards: Family<KeyspaceLabel, Gauge>,
     pub(crate) links: links::LinkMetrics,
     pub(crate) keyspaces: keyspaces::KeyspaceMetrics,
     pub(crate) resources: resources::ResourceMetrics,
-    log_entries: Gauge,
-    log_bytes: Gauge,
-    outbox_bytes: Gauge,
-    store_bytes: Gauge,
-    groups_led: Gauge,
-    degraded: Gauge,
-    witness_log_ratio: Gauge<f64, std::sync::atomic::AtomicU64>,
-    disk_lost: Gauge,
-    replicas_missing: Gauge,
-    dead_nodes: Gauge,
-    catch_up: catch_up::CatchUpMetrics,
-    scrub: scrub::ScrubMetrics,
-    redis_rejections: Family<rejections::RedisRejectionLabels, Counter>,
-    unreplaceable_replicas: Gauge,
-    unwritable_shards: Gauge,
-    disk_state: Gauge,
-    disk_slow: Gauge,
+    pub(crate) log_entries: Gauge,
+    pub(crate) log_bytes: Gauge,
+    pub(crate) outbox_bytes: Gauge,
+    pub(crate) store_bytes: Gauge,
+    pub(crate) groups_led: Gauge,
+    pub(crate) degraded: Gauge,
+    pub(crate) witness_log_ratio: Gauge<f64, std::sync::atomic::AtomicU64>,
+    pub(crate) disk_lost: Gauge,
+    pub(crate) replicas_missing: Gauge,
+    pub(crate) dead_nodes: Gauge,
+    pub(crate) catch_up: catch_up::CatchUpMetrics,
+    pub(crate) scrub: scrub::ScrubMetrics,
+    redis_rejections: Family<RedisRejectionLabels, Counter>,
+    pub(crate) unreplaceable_replicas: Gauge,
+    pub(crate) unwritable_shards: Gauge,
+    pub(crate) disk_state: Gauge,
+    pub(crate) disk_slow: Gauge,
     disk_free_bytes: Gauge,
     disk_size_bytes: Gauge,
-    groups: Gauge,
-    in_flight: Gauge,
-    core_requests: Family<CoreLabel, Gauge>,
-    core_peer_bytes: Family<CoreLabel, Gauge>,
-    link_messages: Gauge,
-    clock_ahead_seconds: Family<ClockLabels, Gauge<f64, std::sync::atomic::AtomicU64>>,
-    unreachable_seconds: Family<PeerLabels, Gauge<f64, std::sync::atomic::AtomicU64>>,
-    cert_expiry: Gauge,
+    pub(crate) groups: Gauge,
+    pub(crate) in_flight: Gauge,
+    pub(crate) core_requests: Family<CoreLabel, Gauge>,
+    pub(crate) core_peer_bytes: Family<CoreLabel, Gauge>,
+    pub(crate) link_messages: Gauge,
+    pub(crate) clock_ahead_seconds: Family<ClockLabels, Gauge<f64, std::sync::atomic::AtomicU64>>,
+    pub(crate) unreachable_seconds: Family<PeerLabels, Gauge<f64, std::sync::atomic::AtomicU64>>,
+    pub(crate) cert_expiry: Gauge,
 }
 
 fn latency_histogram() -> Histogram {
@@ -476,7 +479,7 @@ impl Metrics {
         elapsed: Duration,
     ) {
         let look_up = || {
-            let kind = kind_name(kind);
+            let kind = kind.name();
             let count = self
                 .requests
                 .get_or_create(&OutcomeLabels { kind, outcome })
@@ -544,7 +547,7 @@ impl Metrics {
 
     pub(crate) fn record_redis_rejection(&self, keyspace: &str, reason: &'static str) {
         let keyspace = keyspace.to_owned();
-        let labels = rejections::RedisRejectionLabels { keyspace, reason };
+        let labels = RedisRejectionLabels { keyspace, reason };
         self.redis_rejections.get_or_create(&labels).inc();
     }
 
@@ -567,26 +570,6 @@ impl Metrics {
 
     pub(crate) fn record_rejected_link(&self) {
         self.rejected_links.inc();
-    }
-}
-
-pub(crate) const fn kind_name(kind: RequestKind) -> &'static str {
-    match kind {
-        RequestKind::Get => "get",
-        RequestKind::Put => "put",
-        RequestKind::Delete => "delete",
-        RequestKind::Add => "add",
-        RequestKind::Expire => "expire",
-        RequestKind::Fields => "fields",
-        RequestKind::Transact => "transact",
-        RequestKind::Validate => "validate",
-        RequestKind::View => "view",
-        RequestKind::Lease => "lease",
-        RequestKind::Scan => "scan",
-        RequestKind::Digest => "digest",
-        RequestKind::Invalidation => "touched",
-        RequestKind::Watch => "watch",
-        RequestKind::Probe | RequestKind::Admin => "admin",
     }
 }
 

@@ -36,8 +36,8 @@ impl ConnectionCount {
 #[derive(Debug, Default)]
 pub(crate) struct ResourceMetrics {
     pub(crate) elections: Counter,
-    pub(super) round_trip: Family<Labels<1>, Gauge<f64, AtomicU64>>,
-    pub(super) rate_limited: Family<Labels<1>, Counter>,
+    pub(crate) round_trip: Family<Labels<1>, Gauge<f64, AtomicU64>>,
+    pub(crate) rate_limited: Family<Labels<1>, Counter>,
     connections: Gauge,
     buffer_bytes: Gauge,
     evictions: Counter,
@@ -97,7 +97,7 @@ impl ResourceMetrics {
         all.register_with_unit("memory_limit", help, Unit::Bytes, self.memory_limit.clone());
     }
 
-    pub(super) fn update(
+    pub(crate) fn update(
         &self,
         connections: &ConnectionCount,
         buffers: &ClientBuffers,
@@ -119,7 +119,7 @@ impl ResourceMetrics {
             .set(memory_limit.unwrap_or(0).saturating_as());
     }
 
-    pub(super) fn update_engine(&self, stats: EngineStats) {
+    pub(crate) fn update_engine(&self, stats: EngineStats) {
         self.compaction_debt
             .set(stats.compaction_debt_bytes.saturating_as());
         set_seconds(

@@ -7,7 +7,7 @@ use prometheus_client::registry::{Registry, Unit};
 
 /// The gauges that reflect this node's `ScrubStatus`.
 #[derive(Debug, Default)]
-pub(super) struct ScrubMetrics {
+pub(crate) struct ScrubMetrics {
     completed: Gauge,
     overdue: Gauge,
     mismatched_shards: Gauge,
@@ -47,7 +47,7 @@ impl ScrubMetrics {
         );
     }
 
-    pub(super) fn update(&self, status: &ScrubStatus) {
+    pub(crate) fn update(&self, status: &ScrubStatus) {
         self.completed
             .set((status.completed_ms / 1000).saturating_as::<i64>());
         self.overdue.set(status.overdue.into());

@@ -7,13 +7,11 @@ use meridian_core::catalog::{Catalog, Keyspace, Policy};
 use meridian_core::ids::{KeyspaceId, ShardId};
 use prometheus_client::encoding::text::encode;
 
-use super::{
-    ClockLabels, CoreLabel, KeyspaceLabel, Metrics, PeerLabels, RejectionCounters, RejectionReason,
-    ReplicationLabels,
-};
+use super::{ClockLabels, CoreLabel, KeyspaceLabel, Metrics, PeerLabels, ReplicationLabels};
+use crate::access::{RejectionCounters, RejectionReason};
 use crate::config::reference_tests::{differences, documented, read_file};
-use crate::cores::RequestKind;
 use crate::history::{Attempt, AttemptOutcome};
+use crate::usage::RequestKind;
 
 const PAGE: &str = "docs/reference/metrics.md";
 

@@ -5,7 +5,7 @@
 //! damage found, or kv node rebuild
 //!   -> permit     the other replicas are complete, and the control group grants the rebuild
 //!   -> handover   for a zone's only replica: stop serving until another zone has its writes
-//!   -> files      write REBUILD, restart the process, move the store aside, join
+//!   -> restart    write REBUILD, restart the process, move the store aside, join
 //!   -> monitor    delete the old store once all replicas are complete
 //! ```
 //!
@@ -13,17 +13,13 @@
 //! rebuild stays blocked repairs its values in place (`value_repair`).
 //! `meridian_core::scrub::rebuild_policy` has the conditions.
 
-mod files;
 mod handover;
 mod monitor;
 mod offline;
 mod permit;
-mod state;
 mod value_repair;
 
-pub(crate) use files::RebuildFiles;
 pub(crate) use monitor::spawn;
 pub(crate) use offline::request_from_peers;
 pub(crate) use permit::{check, own_report, request_grant};
-pub(crate) use state::RebuildState;
 pub(crate) use value_repair::serve_value;

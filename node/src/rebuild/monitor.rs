@@ -9,10 +9,9 @@ use meridian_storage::Engine;
 use tokio::time::sleep;
 
 use super::{handover, permit, value_repair};
+use crate::convert::cluster_file::{format_cluster_file, join_response};
 use crate::core_client::CoreClient;
-use crate::join::format_cluster_file;
-use crate::links::join_response;
-use crate::task::AbortOnDrop;
+use crate::support::task::AbortOnDrop;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 

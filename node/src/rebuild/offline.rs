@@ -8,11 +8,11 @@ use meridian_tls::Dialer;
 use tokio::time::{sleep, timeout};
 use tonic::{Code, Status};
 
-use super::files::RebuildFiles;
 use crate::config::NodeConfig;
-use crate::join::format_cluster_file;
+use crate::connections::tls::NodeTls;
+use crate::convert::cluster_file::format_cluster_file;
 use crate::links::connect_to;
-use crate::tls::NodeTls;
+use crate::status::rebuild_files::RebuildFiles;
 
 /// How long to retry. It covers the elections after this node's stop. The node then exits, and tries
 /// again when its supervisor restarts it.

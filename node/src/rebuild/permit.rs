@@ -14,8 +14,7 @@ use meridian_core::scrub::rebuild_policy::{
 use meridian_proto::peer::v1::{ReplicasRequest, ReplicasResponse};
 
 use crate::access::Authorized;
-use crate::core_client::CoreClient;
-use crate::service::admin_api::control_call;
+use crate::core_client::{CoreClient, control_call};
 
 /// How long to wait for the nodes' reports, and for the grant.
 const TIMEOUT: Duration = Duration::from_secs(2);

@@ -15,7 +15,7 @@ use tokio::time::timeout;
 use tonic::Status;
 
 use crate::core_client::CoreClient;
-use crate::scrub::read_blocking;
+use crate::support::task::read_blocking;
 
 /// The deadline for fetching one value, which may cross a slow link between zones.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(10);

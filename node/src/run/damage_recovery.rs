@@ -9,8 +9,9 @@ use meridian_storage::{Engine, StorageError};
 
 use super::RunError;
 use crate::config::{NodeConfig, ValidatedClusterFile};
-use crate::rebuild::{self, RebuildFiles};
-use crate::tls::NodeTls;
+use crate::connections::tls::NodeTls;
+use crate::rebuild;
+use crate::status::rebuild_files::RebuildFiles;
 
 /// The action of the process after the node has stopped without an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

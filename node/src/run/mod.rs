@@ -11,23 +11,13 @@
 //! ```
 
 mod bootstrap;
-mod catch_up;
-mod clock_monitor;
-mod corruption_monitor;
 mod damage_recovery;
-mod disk_space_monitor;
-mod disk_watchdog;
-mod grpc_health;
 mod grpc_reflection;
-mod health_monitor;
-mod history_sampler;
+pub(crate) mod join;
 mod readiness;
-mod removal_monitor;
-mod round_trip_monitor;
 mod servers;
 mod shutdown;
 mod stored_catalog;
-mod usage_monitor;
 
 use std::io::ErrorKind;
 use std::net::SocketAddr;
@@ -45,20 +35,20 @@ use meridian_storage::{DiskEngine, Engine, StorageError};
 use meridian_tls::{AppProtocol, TlsError};
 use thiserror::Error;
 
-use crate::clock::Clock;
+use crate::cluster::clock::Clock;
 use crate::config::NodeConfig;
 use crate::connections::fd_budget::{self, ConnectionLimits};
-use crate::connections::listen_on;
-use crate::connections::{Acceptor, LimitedListener};
+use crate::connections::tls::NodeTls;
+use crate::connections::{Acceptor, LimitedListener, listen_on};
 use crate::core_client::CoreClient;
 use crate::cores::{self, CoreStartError};
 use crate::datadir::{DataDir, DataDirError};
 use crate::limits::{CONSOLE_CONNECTIONS_MAX, EXCESS_CONNECTIONS_MAX, SCRAPERS_MAX};
 use crate::links::Links;
+use crate::monitors;
 use crate::node_state::NodeState;
-use crate::rebuild::RebuildState;
-use crate::task::AbortOnDrop;
-use crate::tls::NodeTls;
+use crate::status::rebuild::RebuildState;
+use crate::support::task::AbortOnDrop;
 use damage_recovery::AfterStop;
 use shutdown::ShutdownSignals;
 
@@ -252,22 +242,23 @@ async fn serve_store(
     let _evictions = AbortOnDrop(tokio::spawn(
         Arc::clone(&node.calls.shared.client_buffers).run_evictions(),
     ));
-    let _usage = usage_monitor::spawn(&node.calls, &node.engine);
+    let _usage = monitors::usage::spawn(&node.calls, &node.engine);
     let shutdown_signals = ShutdownSignals::register(&node.calls.shared)?;
     let servers = servers::start(config, &node, listeners).await?;
-    let _clocks = clock_monitor::spawn(&node.calls.shared);
-    let _round_trips = round_trip_monitor::spawn(&node.calls);
+    let _clocks = monitors::clock::spawn(&node.calls.shared);
+    let _round_trips = monitors::round_trips::spawn(&node.calls);
     let _disk =
-        disk_space_monitor::spawn(&dir.store_dir(), &config.store, &node.calls, &node.engine);
-    let _watchdog = disk_watchdog::spawn(dir.store_dir(), config.disk_stall_timeout, &node.calls)
-        .map_err(|error| RunError::System {
-        action: "start the disk watchdog",
-        detail: error.to_string(),
-    })?;
-    let _damage = corruption_monitor::spawn(&node.calls, &node.engine);
-    let _removed = removal_monitor::spawn(&node.calls);
-    let history = history_sampler::spawn(&node.calls, &node.engine);
-    let _catch_ups = crate::catch_up_progress::spawn(&node.calls, &node.engine);
+        monitors::disk_space::spawn(&dir.store_dir(), &config.store, &node.calls, &node.engine);
+    let _watchdog =
+        monitors::disk_watchdog::spawn(dir.store_dir(), config.disk_stall_timeout, &node.calls)
+            .map_err(|error| RunError::System {
+                action: "start the disk watchdog",
+                detail: error.to_string(),
+            })?;
+    let _damage = monitors::corruption::spawn(&node.calls, &node.engine);
+    let _removed = monitors::removal::spawn(&node.calls);
+    let history = monitors::history::spawn(&node.calls, &node.engine);
+    let _catch_ups = crate::reports::catch_up_progress::spawn(&node.calls, &node.engine);
     let health_task = readiness::announce(config, &node.calls, &servers);
     let scrub = crate::scrub::spawn(config.scrub, &node.calls, &node.engine);
     let rebuild = crate::rebuild::spawn(config.scrub.rebuild, &node.calls, &node.engine);

@@ -1,4 +1,4 @@
-//! Announces that the node is ready, and then starts `health_monitor`.
+//! Announces that the node is ready, and then starts `monitors::health`.
 //!
 //! A node is ready when the cluster has bootstrapped and admitted it, its store is valid, and its
 //! groups have leaders or the wait for leaders has timed out.
@@ -12,12 +12,13 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 use tonic_health::ServingStatus;
 
-use super::grpc_health::{READY_SERVICES, set_health};
+use super::bootstrap;
 use super::servers::ServerHandles;
-use super::{bootstrap, catch_up, health_monitor};
-use crate::access_rules::ClusterPolicy;
+use crate::cluster::access_rules::ClusterPolicy;
 use crate::config::NodeConfig;
 use crate::core_client::CoreClient;
+use crate::monitors;
+use crate::monitors::grpc_health::{READY_SERVICES, set_health};
 
 /// How long a starting node waits for all its Raft groups to have leaders before it reports itself
 /// ready. Without leaders, it can still serve eventually consistent reads.
@@ -64,8 +65,8 @@ pub(super) fn announce(
         set_health(&health, &READY_SERVICES, ServingStatus::Serving).await;
         print_ready_line(&line);
         tokio::join!(
-            health_monitor::run(&calls, &health),
-            catch_up::wait(&calls, &status)
+            monitors::health::run(&calls, &health),
+            monitors::catch_up::wait(&calls, &status)
         );
     })
 }

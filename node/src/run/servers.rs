@@ -24,18 +24,21 @@ use tonic_health::ServingStatus;
 use tonic_health::server::HealthReporter;
 use tower::layer::util::{Identity, Stack};
 
-use super::grpc_health::{LIVE, READY_SERVICES, set_health};
 use super::{BoundListeners, RunError, RunningNode, grpc_reflection};
+use crate::access::console_sessions::ConsoleSessions;
 use crate::access::{AccessLayer, DenialRecorder, UserDirectory};
 use crate::config::NodeConfig;
 use crate::connections::{LimitedListener, reject_if_over_limit, serve, wait_for_shutdown};
-use crate::console::{self, Console, ConsoleSessions};
+use crate::console::{self, Console};
+use crate::exporter::{self, Scraper};
 use crate::limits::{
     LINK_MESSAGE_BYTES_MAX, PROXY_CONNECTION_WINDOW_BYTES, REQUEST_BYTES_MAX, RESPONSE_BYTES_MAX,
     WINDOW_BYTES,
 };
-use crate::links::{PeerService, RedisHandler, StatusProvider};
-use crate::metrics::{self, ConnectionCount, Scraper};
+use crate::links::{RedisHandler, StatusProvider};
+use crate::metrics::ConnectionCount;
+use crate::monitors::grpc_health::{LIVE, READY_SERVICES, set_health};
+use crate::peer_service::PeerService;
 use crate::redis::RedisFrontend;
 use crate::service::diagnostics::DiagnosticsService;
 use crate::service::{AdminService, CallProxy, KvService, Metered, ReadersService, StorageHandle};
@@ -128,7 +131,7 @@ pub(super) async fn start(
     }
     if let Some(listener) = listeners.metrics {
         others.push(tokio::spawn(async move {
-            let served = metrics::serve(listener, scraper, wait_for_shutdown(others_stop)).await;
+            let served = exporter::serve(listener, scraper, wait_for_shutdown(others_stop)).await;
             log_server_error("metrics", served.err());
         }));
     }

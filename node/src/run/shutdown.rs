@@ -8,10 +8,10 @@ use tokio::time::{Instant, sleep, timeout};
 use tonic_health::ServingStatus;
 
 use super::damage_recovery::AfterStop;
-use super::grpc_health::{LIVE, READY_SERVICES, set_health};
 use super::servers::ServerHandles;
 use super::{RunError, RunningNode};
 use crate::config::NodeConfig;
+use crate::monitors::grpc_health::{LIVE, READY_SERVICES, set_health};
 use crate::node_state::NodeState;
 
 /// The interval between checks for requests that are still in flight.

@@ -3,12 +3,11 @@
 //!
 //! A pass first reads the whole store, and then compares each shard (`replicas`). Both work in small
 //! slices on a blocking thread, with pauses that keep the rate limit. The position is saved in the
-//! data directory (`state`), so a restart does not start the pass again.
+//! data directory (`status::scrub`), so a restart does not start the pass again.
 //!
 //! The scrub only reports. `rebuild` repairs.
 
 mod replicas;
-mod state;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -20,11 +19,10 @@ use tokio::time::{sleep, timeout};
 
 use crate::config::ScrubConfig;
 use crate::core_client::CoreClient;
-use crate::task::AbortOnDrop;
+use crate::status::scrub::ScrubPosition;
+use crate::support::task::{AbortOnDrop, read_blocking};
 
 pub(crate) use replicas::PageReader;
-use state::ScrubPosition;
-pub(crate) use state::{STATE_FILE, ScrubTracker};
 
 /// The interval between checks whether a pass is due, and the pause after a failed step.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -54,16 +52,6 @@ pub(crate) fn spawn(
         }
         .run(),
     ))
-}
-
-/// Runs `read` on a thread that may block.
-pub(crate) async fn read_blocking<T: Send + 'static>(
-    read: impl FnOnce() -> Result<T, StorageError> + Send + 'static,
-) -> Result<T, StorageError> {
-    let joined = tokio::task::spawn_blocking(read).await;
-    joined.map_err(|error| StorageError::Io {
-        detail: error.to_string(),
-    })?
 }
 
 impl Scrubber {

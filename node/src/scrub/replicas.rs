@@ -19,8 +19,9 @@ use meridian_storage::Engine;
 use tokio::time::{sleep, timeout};
 use tonic::Status;
 
-use super::state::{ScrubPosition, ShardMismatch, replicated_groups};
-use super::{Scrubber, read_blocking};
+use super::Scrubber;
+use crate::status::scrub::{ScrubPosition, ShardMismatch, replicated_groups};
+use crate::support::task::read_blocking;
 
 /// How long a comparison waits for one reading. A replica that is further behind is skipped.
 const READING_TIMEOUT: Duration = Duration::from_secs(5);

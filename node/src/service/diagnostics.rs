@@ -10,8 +10,8 @@ use meridian_proto::admin::v1::diagnostics_server::Diagnostics;
 use tonic::{Request, Response, Status};
 
 use crate::config::{NodeConfig, VERSION};
+use crate::exporter::Scraper;
 use crate::history::EventLog;
-use crate::metrics::Scraper;
 
 /// The implementation of `admin.v1.Diagnostics`.
 pub(crate) struct DiagnosticsService {

@@ -6,10 +6,10 @@
 use meridian_core::Error;
 use meridian_core::catalog::{Catalog, Keyspace};
 
-use crate::convert::ApiError;
+use crate::api_error::ApiError;
 use crate::convert::request_scope::RequestScope;
-use crate::health::NodeFault;
 use crate::node_state::NodeState;
+use crate::status::health::NodeFault;
 
 /// Returns the scope of a client's request for the keyspace `name`.
 pub(super) fn find_scope<'a>(

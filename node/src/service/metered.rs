@@ -15,9 +15,8 @@ use tower::Service;
 
 use super::request_body::RequestMessages;
 use super::{deadline, response_body};
-use crate::access::Principal;
-use crate::connections::RemoteInfo;
-use crate::convert::ApiError;
+use crate::access::{Principal, RemoteInfo};
+use crate::api_error::ApiError;
 use crate::limits::DEADLINE_DEFAULT;
 use crate::node_state::NodeState;
 use crate::usage::RequestSource;

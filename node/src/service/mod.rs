@@ -32,9 +32,9 @@ use std::time::Duration;
 
 use tonic::Request;
 
+use crate::access::console_sessions::ConsoleSessions;
 use crate::access::{PasswordService, Permissions, Principal, UserDirectory};
-use crate::console::ConsoleSessions;
-use crate::convert::ApiError;
+use crate::api_error::ApiError;
 use crate::core_client::CoreClient;
 use crate::memory::BufferAccount;
 

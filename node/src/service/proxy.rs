@@ -22,8 +22,8 @@ use tonic::service::Routes;
 use tonic::{ConnectError, Status};
 use tower::ServiceExt as _;
 
-use crate::access::{AccessLayer, InProcessChannel, Principal, ProxiedCaller};
-use crate::connections::{RemoteInfo, wait_for_shutdown};
+use crate::access::{AccessLayer, InProcessChannel, Principal, ProxiedCaller, RemoteInfo};
+use crate::connections::wait_for_shutdown;
 use crate::core_client::CoreClient;
 use crate::limits::{PROXY_CLOSE_DELAY, PROXY_STREAM_WINDOW_BYTES};
 use crate::links::ProxyChannels;

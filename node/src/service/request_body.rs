@@ -13,7 +13,7 @@ use tonic::body::Body;
 use tonic::{Code, Status};
 
 use super::response_body::PREFIX_BYTES;
-use crate::convert::ApiError;
+use crate::api_error::ApiError;
 use crate::limits::{REQUEST_BYTES_MAX, UNCOUNTED_REQUEST_BYTES_MAX};
 use crate::memory::BufferAccount;
 

@@ -14,7 +14,7 @@ use prost::Message;
 use tonic::metadata::MetadataMap;
 use tonic::{Response, Status};
 
-use crate::convert::ApiError;
+use crate::api_error::ApiError;
 use crate::limits::{PAGE_BYTES_MAX, RESPONSE_BYTES_DEFAULT, RESPONSE_BYTES_MAX};
 
 /// Protobuf overhead of one item: its field number and its length.

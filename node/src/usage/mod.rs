@@ -4,11 +4,11 @@
 //! |---|---|
 //! | `source` | the client and the trace on whose behalf a task runs |
 //! | `phases` | divides the duration of a request |
-//! | `requests` | passes completed requests to the sampler and the slow log |
+//! | `request_kind` | names the kinds of requests |
 //! | `sampler`, `top` | samples requests in fixed memory, and ranks the samples |
 //! | `timed_request`, `slow_log` | keeps the latest slow requests |
 //! | `viewer` | decides which requests and keys a caller may see |
-//! | `sizes`, `monitored_sizes` | adds up the sizes of a keyspace's shards |
+//! | `monitored_sizes` | keeps the latest sizes of the keyspaces that have a quota |
 //! | `rate_limits` | limits the request rate of each user |
 //!
 //! Invariant: a key leaves this module for a client only through a [`Viewer`], and never in a metric or a log line.
@@ -16,9 +16,8 @@
 mod monitored_sizes;
 mod phases;
 mod rate_limits;
-mod requests;
+mod request_kind;
 mod sampler;
-pub(crate) mod sizes;
 mod slow_log;
 mod source;
 mod timed_request;
@@ -32,7 +31,7 @@ use tokio::sync::watch;
 pub(crate) use monitored_sizes::MonitoredSizes;
 pub(crate) use phases::{Phase, PhaseTimer};
 pub(crate) use rate_limits::RateLimit;
-pub(crate) use requests::record_completed;
+pub(crate) use request_kind::RequestKind;
 pub(crate) use sampler::{Load, Sample};
 pub(crate) use source::RequestSource;
 pub(crate) use timed_request::{TimedRequest, log_if_slow};

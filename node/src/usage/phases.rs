@@ -118,7 +118,7 @@ impl PhaseTimer {
         }
     }
 
-    pub(super) fn finish(mut self, now: Instant) -> PhaseTimes {
+    pub(crate) fn finish(mut self, now: Instant) -> PhaseTimes {
         self.enter(Phase::Queueing, now);
         self.times
     }
@@ -133,7 +133,7 @@ pub(crate) struct CommandPhases {
 }
 
 impl CommandPhases {
-    pub(super) fn add(&mut self, start: Instant, end: Instant, times: PhaseTimes) {
+    pub(crate) fn add(&mut self, start: Instant, end: Instant, times: PhaseTimes) {
         if self
             .latest_end
             .is_some_and(|latest_end| latest_end <= start)

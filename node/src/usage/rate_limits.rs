@@ -10,7 +10,7 @@ use parking_lot::{Mutex, MutexGuard, RwLock};
 use tokio::time::{Instant, sleep};
 
 use crate::access::Principal;
-use crate::convert::ApiError;
+use crate::api_error::ApiError;
 use crate::limits::{PROMPT_REJECTIONS_PER_S, RATE_LIMIT_BURST, REJECTION_DELAY_MAX};
 
 /// The limits of all users who have one, by name.

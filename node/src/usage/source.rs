@@ -80,7 +80,7 @@ impl RequestSource {
         Some(self.command.as_ref()?.lock())
     }
 
-    pub(super) const fn is_redis(&self) -> bool {
+    pub(crate) const fn is_redis(&self) -> bool {
         self.command.is_some()
     }
 

@@ -13,7 +13,7 @@ use meridian_core::catalog::{
 };
 use meridian_proto::admin::v1 as pb;
 
-use super::ApiError;
+use crate::api_error::ApiError;
 
 pub(crate) use description::keyspace_to_wire;
 pub(crate) use description::keyspaces_to_wire;

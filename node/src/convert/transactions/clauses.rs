@@ -10,7 +10,7 @@ use meridian_core::limits::KEY_SIZE_BYTES_MAX;
 use meridian_proto::kv::v1 as kv;
 
 use super::version_stamps;
-use crate::convert::api_error::ApiError;
+use crate::api_error::ApiError;
 use crate::convert::maps;
 use crate::convert::operations::{check_key, check_value, increment_content};
 use crate::convert::request_scope::RequestScope;

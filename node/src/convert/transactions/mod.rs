@@ -27,9 +27,9 @@ use meridian_core::ids::ShardId;
 use meridian_core::limits::{TRANSACTION_BYTES_MAX, TRANSACTION_OPERATIONS_MAX};
 use meridian_proto::kv::v1 as kv;
 
-use super::api_error::ApiError;
 use super::request_scope::{ActionKeys, PreparedRequest, RequestScope};
 use crate::access::ProtectedResource;
+use crate::api_error::ApiError;
 
 /// One shard's share of the comparisons in a validation request, which checks that a transaction's
 /// reads are still current.

@@ -7,7 +7,7 @@ use meridian_core::api::transaction::{ActionResult, TransactionResult};
 use meridian_core::error::EffectStatus;
 use meridian_proto::kv::v1 as kv;
 
-use crate::convert::api_error::{ApiError, op_id_to_wire};
+use crate::api_error::{ApiError, op_id_to_wire};
 use crate::convert::maps::require_whole;
 use crate::convert::request_scope::{ActionKeys, RequestScope};
 use crate::convert::responses::ResponseMeta;

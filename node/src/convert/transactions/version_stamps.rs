@@ -16,7 +16,7 @@ use meridian_core::api::transaction::KeyChangeIndex;
 use meridian_core::ids::ShardId;
 use meridian_proto::kv::v1 as kv;
 
-use crate::convert::api_error::ApiError;
+use crate::api_error::ApiError;
 use crate::convert::request_scope::RequestScope;
 
 const ABSENT: u8 = 0;

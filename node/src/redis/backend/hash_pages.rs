@@ -53,7 +53,7 @@ impl KeyspaceClient<'_> {
             .map_err(|error| errors::from_service(&error))?;
         let WireResponse::Get(get) = response else {
             return Err(errors::from_service(
-                &crate::convert::ApiError::unexpected_response().into_wire(),
+                &crate::api_error::ApiError::unexpected_response().into_wire(),
             ));
         };
         let (keys, next) = split_page(get);

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use meridian_proto::kv::v1 as kv;
 
 use super::KeyspaceClient;
-use crate::convert::ApiError;
+use crate::api_error::ApiError;
 use crate::service::{ShardOp, WireResponse};
 
 type MemberOutcome = Result<kv::MemberResult, Box<kv::Error>>;

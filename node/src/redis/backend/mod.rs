@@ -33,14 +33,13 @@ use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_proto::kv::v1 as kv;
 
 use crate::access::Permissions;
-use crate::convert::ApiError;
+use crate::api_error::ApiError;
 use crate::limits::{
     BATCH_OPERATIONS_MAX, REDIS_EXTRA_TIME_MAX, REDIS_ITEMS_WITHOUT_EXTRA_TIME, REDIS_TIME_PER_ITEM,
 };
 use crate::redis::protocol::errors;
 use crate::redis::protocol::reply::Reply;
-use crate::service::CallContext;
-use crate::service::{KvService, ShardOp, WireResponse};
+use crate::service::{CallContext, KvService, ShardOp, WireResponse};
 use reorder_buffer::ResultReorderBuffer;
 use retries::{OperationRetries, retry_delay};
 

@@ -8,12 +8,11 @@ use meridian_proto::kv::v1 as kv;
 
 use super::scan_cursors::{ScanCursors, ScanPosition};
 use super::{KeyspaceClient, OpResult};
-use crate::glob;
 use crate::redis::protocol::arguments::{self, is_keyword};
 use crate::redis::protocol::errors;
 use crate::redis::protocol::reply::Reply;
-use crate::service::CallContext;
-use crate::service::ShardOp;
+use crate::redis_state::glob;
+use crate::service::{CallContext, ShardOp};
 
 /// The number of keys per page for commands such as `KEYS`, in which the client does not choose a
 /// page size. Also the maximum `COUNT` of a `SCAN`.

@@ -17,8 +17,7 @@ use super::{KeyspaceClient, OpResult};
 use crate::limits::DEADLINE_MAX;
 use crate::redis::protocol::errors;
 use crate::redis::protocol::reply::Reply;
-use crate::service::CallContext;
-use crate::service::{ShardOp, WireResponse};
+use crate::service::{CallContext, ShardOp, WireResponse};
 
 /// The interval between two checks of the replication lag.
 const LAG_POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -139,9 +138,9 @@ impl KeyspaceClient<'_> {
             .await;
         let result = results.and_then(|mut results| match results.pop() {
             Some(result) => result,
-            None => Err(crate::convert::ApiError::no_response(None)),
+            None => Err(crate::api_error::ApiError::no_response(None)),
         });
-        let error = match result.map_err(crate::convert::ApiError::into_wire) {
+        let error = match result.map_err(crate::api_error::ApiError::into_wire) {
             Ok(WireResponse::Write(write)) => {
                 let zones = write.receipt.map_or(1, |receipt| receipt.zones.len());
                 return Ok(zones.saturating_sub(1));
@@ -191,7 +190,7 @@ impl KeyspaceClient<'_> {
                 Err(Error::OutcomeUnknown { .. } | Error::LevelUnsupported { .. }) => return Ok(0),
                 Err(error) => {
                     return Err(errors::from_service(
-                        &crate::convert::ApiError::from_core(error).into_wire(),
+                        &crate::api_error::ApiError::from_core(error).into_wire(),
                     ));
                 }
             }

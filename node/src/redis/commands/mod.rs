@@ -22,7 +22,7 @@ use az::SaturatingAs;
 
 use super::overlay::TxnOverlay;
 use super::protocol::reply::Reply;
-use crate::pubsub::TopicKind;
+use crate::redis_state::pubsub::TopicKind;
 
 pub(super) use args::{CommandArgs, KeySpec};
 pub(super) use collections::{

@@ -4,7 +4,7 @@ use super::session::RedisSession;
 use crate::redis::commands;
 use crate::redis::protocol::reply::Reply;
 use crate::redis::protocol::unsupported;
-use crate::redis_rejections::Cause;
+use crate::redis_state::rejections::Cause;
 
 /// The maximum length of the part of an error reply that is logged.
 const DETAIL_CHARS_MAX: usize = 300;

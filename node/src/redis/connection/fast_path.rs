@@ -303,5 +303,5 @@ impl ReplyFormat {
 }
 
 fn unexpected_response() -> Reply {
-    errors::from_service(&crate::convert::ApiError::unexpected_response().into_wire())
+    errors::from_service(&crate::api_error::ApiError::unexpected_response().into_wire())
 }

@@ -48,7 +48,7 @@ use tokio::time::timeout;
 use super::RedisFrontend;
 use super::protocol::reply::Reply;
 use super::protocol::resp_parser::{ParseLimits, ParsedCommand, ProtocolError, RespParser};
-use crate::access_rules::{AccessRules, ClusterPolicy};
+use crate::cluster::access_rules::{AccessRules, ClusterPolicy};
 use crate::connections::{Connection, wait_for_shutdown};
 use crate::limits::{
     REDIS_COMMANDS_MAX, REDIS_READ_AHEAD_BYTES_MAX, REDIS_REPLIES_BYTES_MAX, REQUEST_BYTES_MAX,

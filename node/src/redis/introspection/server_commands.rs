@@ -4,11 +4,11 @@
 use az::SaturatingAs;
 use bytes::Bytes;
 
-use crate::glob;
 use crate::redis::commands::{self, CommandHandler, KeySpec};
 use crate::redis::protocol::arguments::is_keyword;
 use crate::redis::protocol::reply::Reply;
 use crate::redis::protocol::{errors, unsupported};
+use crate::redis_state::glob;
 
 /// The Redis version whose commands Meridian implements. Clients use it to decide which commands
 /// they send.

@@ -3,18 +3,17 @@
 
 use std::collections::BTreeMap;
 
-use crate::redis::protocol::floats;
+use crate::redis::protocol::{errors, floats};
 use az::SaturatingAs;
 use bytes::Bytes;
 use meridian_proto::kv::v1::{CollectionType, MemberOp, member_op};
 
 use super::{KeyChange, TxnOverlay};
-use crate::glob;
 use crate::redis::backend::scan::KeyListing;
 use crate::redis::commands::CommandArgs;
 use crate::redis::protocol::arguments::{self, is_keyword, parse_integer};
-use crate::redis::protocol::errors;
 use crate::redis::protocol::reply::Reply;
+use crate::redis_state::glob;
 
 /// The arguments of `HSCAN key cursor [MATCH pattern] [COUNT count] [NOVALUES]`.
 #[derive(Debug, Default)]

@@ -7,11 +7,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::{StoredValue, TxnOverlay};
-use crate::glob;
 use crate::redis::backend::scan::{KeyListing, ScanArgs};
 use crate::redis::commands::CommandArgs;
 use crate::redis::protocol::arguments;
 use crate::redis::protocol::reply::Reply;
+use crate::redis_state::glob;
 
 /// The store's result for each `KEYS` or `SCAN` command, indexed by the command's arguments.
 pub(in crate::redis) type KeyListings = BTreeMap<Vec<Bytes>, Result<KeyListing, Reply>>;

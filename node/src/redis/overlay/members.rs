@@ -20,7 +20,7 @@ use prost::Message as _;
 use super::key_change::{KeyChange, TtlChange};
 use super::pop_guess::PopGuess;
 use super::{FieldRequest, RedisValue, StoredValue, TxnOverlay};
-use crate::convert::ApiError;
+use crate::api_error::ApiError;
 use crate::convert::members::{ordered_op_from_wire, result_to_wire};
 use crate::limits::REDIS_COMPARED_OPS_BYTES_MAX;
 use crate::redis::commands::failure_reply;

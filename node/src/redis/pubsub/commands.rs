@@ -12,7 +12,6 @@ use parking_lot::Mutex;
 use super::permissions;
 use super::subscriptions::{SessionSubscriptions, SubscriberHandle};
 use crate::limits::{BATCH_OPERATIONS_MAX, PATTERNS_MAX, SUBSCRIPTIONS_MAX};
-use crate::pubsub::{TopicKind, is_notification_topic};
 use crate::redis::commands::{
     CommandArgs, CommandHandler, CommandSpec, LocalCommand, StandaloneCommand, SubscribeCommand,
 };
@@ -21,7 +20,8 @@ use crate::redis::introspection::server_commands;
 use crate::redis::protocol::arguments::is_keyword;
 use crate::redis::protocol::errors;
 use crate::redis::protocol::reply::{Reply, RespVersion};
-use crate::redis_rejections::Cause;
+use crate::redis_state::pubsub::{TopicKind, is_notification_topic};
+use crate::redis_state::rejections::Cause;
 
 impl RedisSession {
     /// Returns whether the connection is restricted to subscription commands. This applies to a

@@ -1,4 +1,4 @@
-//! `PUBLISH`, `SUBSCRIBE` and related commands, implemented on top of the node's `crate::pubsub`
+//! `PUBLISH`, `SUBSCRIBE` and related commands, implemented on top of the node's `crate::redis_state::pubsub`
 //! module.
 //!
 //! ```text

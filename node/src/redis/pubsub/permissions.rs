@@ -8,12 +8,12 @@ use meridian_core::catalog::users::Permission;
 use meridian_storage::prefix_end;
 
 use crate::access::{Permissions, ProtectedResource};
-use crate::convert::ApiError;
-use crate::glob;
+use crate::api_error::ApiError;
 use crate::limits::CHANNEL_BYTES_MAX;
-use crate::pubsub::TopicKind;
 use crate::redis::protocol::errors;
 use crate::redis::protocol::reply::Reply;
+use crate::redis_state::glob;
+use crate::redis_state::pubsub::TopicKind;
 use crate::service::KvService;
 
 /// Returns an error unless this node is serving requests and the cluster's feature level supports

@@ -13,9 +13,9 @@ use tokio::time::{Instant, sleep};
 
 use super::permissions;
 use crate::access::Permissions;
-use crate::pubsub::{TopicKind, size_bytes};
 use crate::redis::backend::KeyspaceClient;
 use crate::redis::protocol::reply::Reply;
+use crate::redis_state::pubsub::{TopicKind, size_bytes};
 use crate::service::KvService;
 
 /// The interval at which a waiting publisher checks whether the links to other nodes are still

@@ -10,9 +10,9 @@ use parking_lot::{Mutex, MutexGuard};
 
 use crate::access::{Principal, ProtectedResource};
 use crate::node_state::NodeState;
-use crate::pubsub::{Subscriber, TopicKind};
 use crate::redis::connection::reply_queue::ReplyQueue;
 use crate::redis::protocol::reply::{Reply, RespVersion};
+use crate::redis_state::pubsub::{Subscriber, TopicKind};
 
 /// The channels and patterns that one connection is subscribed to. Dropping this value removes the
 /// subscriptions.

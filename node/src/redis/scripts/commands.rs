@@ -15,7 +15,7 @@ use crate::redis::protocol::arguments::{is_keyword, parse_integer};
 use crate::redis::protocol::errors;
 use crate::redis::protocol::reply::Reply;
 use crate::redis::transactions::steps::TxnStep;
-use crate::script_files::is_script_name;
+use crate::redis_state::script_files::is_script_name;
 
 fn no_script() -> Reply {
     Reply::error("NOSCRIPT No matching script. Please use EVAL.")

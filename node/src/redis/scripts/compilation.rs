@@ -6,7 +6,7 @@ use bytes::Bytes;
 use mlua::chunk::Compiler;
 
 use crate::redis::protocol::reply::Reply;
-use crate::script_files::script_name;
+use crate::redis_state::script_files::script_name;
 
 /// The flags that a script may declare in its shebang line. Other flags are rejected, so that a
 /// misspelled `no-writes` does not allow writes.

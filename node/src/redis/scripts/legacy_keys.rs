@@ -18,7 +18,7 @@ use crate::redis::RedisFrontend;
 use crate::redis::backend::KeyspaceClient;
 use crate::redis::protocol::errors;
 use crate::redis::protocol::reply::Reply;
-use crate::script_files::script_name;
+use crate::redis_state::script_files::script_name;
 use crate::service::{ShardOp, WireResponse};
 
 /// The TTL of a key that stores a script.

@@ -10,7 +10,7 @@ use super::compilation::Script;
 use crate::redis::RedisFrontend;
 use crate::redis::protocol::reply::Reply;
 use crate::redis::transactions::steps::TxnStep;
-use crate::script_files::script_name;
+use crate::redis_state::script_files::script_name;
 
 impl RedisFrontend {
     pub(super) fn cached_script(&self, name: &str) -> Option<Arc<Script>> {

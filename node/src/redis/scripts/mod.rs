@@ -44,7 +44,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use meridian_proto::peer::v1 as peer;
 
-use crate::links::log_limiter::LogLimiter;
+use crate::support::log_limiter::LogLimiter;
 use cache::ScriptCache;
 use compilation::Script;
 use thread_pool::ScriptPool;

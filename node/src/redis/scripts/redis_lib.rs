@@ -19,7 +19,7 @@ use crate::redis::commands::{self, CommandArgs, CommandHandler, LocalCommand, St
 use crate::redis::introspection::server_commands::{self, REDIS_VERSION};
 use crate::redis::protocol::errors;
 use crate::redis::protocol::reply::Reply;
-use crate::script_files::script_name;
+use crate::redis_state::script_files::script_name;
 
 /// The maximum length of a line that a script logs with `redis.log`.
 const LOG_BYTES_MAX: usize = 1024;

@@ -14,7 +14,7 @@ use tokio::time::timeout;
 
 use crate::redis::RedisFrontend;
 use crate::redis::protocol::reply::Reply;
-use crate::script_files::script_name;
+use crate::redis_state::script_files::script_name;
 
 /// The maximum time that a command waits for peers to store a new script. A slower peer fetches the
 /// script when it needs it.

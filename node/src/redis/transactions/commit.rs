@@ -12,13 +12,12 @@ use super::injected_bugs::INJECTED_BUGS;
 use super::read_set::ReadSet;
 use super::steps::TxnStep;
 use super::watched_keys::WatchedKeys;
-use crate::convert::ApiError;
+use crate::api_error::ApiError;
 use crate::redis::backend::KeyspaceClient;
 use crate::redis::overlay::{StoredValue, TxnOverlay};
 use crate::redis::protocol::errors;
 use crate::redis::protocol::reply::Reply;
-use crate::service::CallContext;
-use crate::service::{ShardOp, WireResponse};
+use crate::service::{CallContext, ShardOp, WireResponse};
 
 /// The outcome of an attempt to commit a Redis transaction.
 pub(in crate::redis) enum CommitOutcome {

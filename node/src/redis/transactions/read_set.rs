@@ -13,10 +13,9 @@ use meridian_core::limits::VALUE_SIZE_BYTES_MAX;
 use meridian_core::reads::metadata::omitted_length;
 use meridian_proto::kv::v1 as kv;
 
-use crate::convert::ApiError;
+use crate::api_error::ApiError;
 use crate::limits::{REDIS_READ_BATCH_BYTES_MAX, REDIS_SCRIPT_MEMORY_MAX};
-use crate::redis::backend::KeyspaceClient;
-use crate::redis::backend::OpResult;
+use crate::redis::backend::{KeyspaceClient, OpResult};
 use crate::redis::overlay::{FieldRequest, RedisValue, StoredValue};
 use crate::redis::protocol::errors;
 use crate::redis::protocol::reply::Reply;

@@ -13,7 +13,7 @@ use meridian_core::catalog::conflict_policy::ConflictPolicy;
 use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_core::catalog::users::Permission;
 use meridian_core::catalog::{Catalog, Keyspace};
-use meridian_core::error::Error;
+use meridian_core::error::{EffectStatus, Error};
 use meridian_core::ids::{KeyspaceId, ShardId};
 use meridian_proto::admin::v1 as pb;
 use meridian_proto::admin::v1::backups_server::Backups;
@@ -21,21 +21,19 @@ use tonic::{Request, Response, Status};
 
 use super::catalog_change::combine_shards;
 use super::split_backups::open_backup_view;
-use super::{AdminCtx, authorize_operator, control_call};
+use super::{AdminCtx, authorize_operator};
 use crate::access::Authorized;
-use crate::convert::ApiError;
-use crate::convert::backups as convert;
+use crate::api_error::ApiError;
 use crate::convert::keyspace_policy::{self, keyspace_to_wire};
 use crate::convert::keyspace_settings::settings_from_wire;
 use crate::convert::maps::require_whole;
 use crate::convert::request_scope::{RequestScope, take_hash_tags_suffix};
-use crate::convert::view_tokens;
-use crate::core_client::CoreCall;
-use crate::cores::RequestKind;
+use crate::convert::{backups as convert, view_tokens};
+use crate::core_client::{CoreCall, control_call};
 use crate::service::AdminService;
 use crate::service::keyspace_lookup::find_scope;
+use crate::usage::RequestKind;
 use meridian_core::catalog::keyspace_settings::KeyspaceSettings;
-use meridian_core::error::EffectStatus;
 
 /// Builds one backup request for each shard of a keyspace. Shards for which `build` returns `None`
 /// are skipped.

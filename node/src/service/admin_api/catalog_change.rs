@@ -9,31 +9,19 @@ use std::time::Duration;
 use meridian_core::Error;
 use meridian_core::api::request::{Request, Response};
 use meridian_core::error::EffectStatus;
-use meridian_core::ids::{KeyspaceId, ShardId};
 use meridian_proto::kv::v1::Effect;
 use meridian_proto::retry::Attempts;
 use tokio::time::{Instant, sleep};
 
 use crate::access::Authorized;
-use crate::convert::ApiError;
-use crate::core_client::{CoreCall, CoreClient};
-use crate::cores::RequestKind;
+use crate::api_error::ApiError;
+use crate::core_client::{CoreClient, control_call};
 
 /// Timeout of one attempt. A leader that has not responded by then may have crashed, and a retry
 /// reaches its successor.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
 
 const RETRY_DELAY: Duration = Duration::from_millis(100);
-
-pub(crate) fn control_call(request: impl Into<Request>, authorized: Authorized) -> CoreCall {
-    CoreCall {
-        kind: RequestKind::Admin,
-        keyspace: KeyspaceId::CONTROL,
-        shard: ShardId(0),
-        request: request.into().with_forwarding(false),
-        authorized,
-    }
-}
 
 /// The failures after which a change is sent again.
 #[derive(Clone, Copy, Debug)]

@@ -8,7 +8,7 @@ use meridian_causal::ZoneId;
 use meridian_core::limits::BANDWIDTH_BITS_PER_S_MIN;
 use meridian_proto::admin::v1 as pb;
 
-use crate::convert::ApiError;
+use crate::api_error::ApiError;
 use crate::limits::DELAY_MS_MAX;
 use crate::links::fault_injection::{FaultInjector, ZonePair};
 use crate::service::AdminService;

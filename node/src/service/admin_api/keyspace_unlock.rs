@@ -8,8 +8,9 @@ use meridian_core::api::request::{AlterAction, KeyspaceAlter, Request, Response}
 use meridian_core::catalog::Catalog;
 use meridian_proto::admin::v1 as pb;
 
-use super::{AdminCtx, control_call};
-use crate::convert::ApiError;
+use super::AdminCtx;
+use crate::api_error::ApiError;
+use crate::core_client::control_call;
 use crate::service::AdminService;
 
 impl AdminService {

@@ -8,11 +8,11 @@ use meridian_core::ids::ShardId;
 use meridian_proto::admin::v1 as pb;
 
 use super::AdminCtx;
-use crate::convert::ApiError;
+use crate::api_error::ApiError;
 use crate::core_client::CoreCall;
-use crate::cores::RequestKind;
 use crate::service::AdminService;
 use crate::service::keyspace_lookup::find_keyspace;
+use crate::usage::RequestKind;
 
 impl AdminService {
     pub(super) async fn mirror_status(

@@ -13,7 +13,6 @@ mod keyspace_unlock;
 mod mirrors;
 mod node_failures;
 mod nodes;
-pub(crate) mod peer_status;
 mod quorum_recovery;
 mod recovered_writes;
 mod space_check;
@@ -48,15 +47,14 @@ use tonic::{Request, Response, Status};
 
 use super::size_limit::PageBudget;
 use super::{AdminService, deadline, permissions_of};
-use crate::access::{Authorized, Principal, ProtectedResource};
-use crate::connections::RemoteInfo;
-use crate::convert::ApiError;
+use crate::access::{Authorized, Principal, ProtectedResource, RemoteInfo};
+use crate::api_error::ApiError;
 use crate::convert::keyspace_policy::{self, keyspace_to_wire, keyspaces_to_wire};
 use crate::convert::keyspace_settings::settings_from_wire;
 use crate::convert::request_scope::take_hash_tags_suffix;
+use crate::core_client::control_call;
 use crate::limits::PAGE_BYTES_MAX;
 use crate::service::keyspace_lookup::{find_keyspace, lookup_error};
-pub(crate) use catalog_change::control_call;
 use catalog_change::{FailedChange, Resend};
 
 /// Timeout of an admin call that does not specify one. It is long because the `Digest` RPC reads

@@ -11,7 +11,7 @@ use meridian_core::limits::{HOLD_MS_MAX, RESTART_HOLD_MS};
 use meridian_proto::admin::v1 as pb;
 
 use super::{AdminCtx, saturating_u32};
-use crate::convert::ApiError;
+use crate::api_error::ApiError;
 use crate::service::AdminService;
 
 /// Maximum time that the preparation of a restart waits for its hold. A node must be able to restart

@@ -17,10 +17,11 @@ use meridian_proto::admin::v1::nodes_server::Nodes;
 use tonic::{Request, Response, Status};
 
 use super::catalog_change::{self, Resend};
-use super::{AdminCtx, authorize_operator, control_call, zone_settings};
+use super::{AdminCtx, authorize_operator, zone_settings};
+use crate::api_error::ApiError;
 use crate::config::check_address;
-use crate::convert::ApiError;
 use crate::convert::keyspace_policy::zone_id_by_name;
+use crate::core_client::control_call;
 use crate::service::AdminService;
 
 /// The validity status of this node's store once peers have reported that the node was removed from

@@ -13,10 +13,10 @@ use meridian_core::quorum_recovery::{
 };
 use meridian_proto::admin::v1 as pb;
 
-use super::{AdminCtx, control_call};
+use super::AdminCtx;
 use crate::access::Authorized;
-use crate::convert::ApiError;
-use crate::core_client::CoreCall;
+use crate::api_error::ApiError;
+use crate::core_client::{CoreCall, control_call};
 use crate::service::AdminService;
 
 /// Timeout of one step on one core, after which it is sent again.

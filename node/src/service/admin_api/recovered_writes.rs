@@ -11,13 +11,13 @@ use meridian_proto::admin::v1 as pb;
 use prost::Message as _;
 
 use super::AdminCtx;
-use crate::convert::ApiError;
+use crate::api_error::ApiError;
 use crate::core_client::CoreCall;
-use crate::cores::RequestKind;
 use crate::limits::PAGE_BYTES_MAX;
 use crate::service::AdminService;
 use crate::service::keyspace_lookup::find_keyspace;
 use crate::service::size_limit::{ENVELOPE_BYTES, PageBudget};
+use crate::usage::RequestKind;
 
 impl AdminService {
     pub(super) async fn recovered_writes_page(

@@ -14,9 +14,9 @@ use meridian_core::copy_forecast::{ForecastCopy, forecast_alter, forecast_drain,
 use meridian_core::ids::{KeyspaceId, NodeId};
 use meridian_proto::peer::v1::{SpaceRequest, SpaceResponse};
 
-use crate::convert::ApiError;
+use crate::api_error::ApiError;
+use crate::reports::space;
 use crate::service::AdminService;
-use crate::space_report;
 
 /// The longest wait for the nodes' reports.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -87,7 +87,7 @@ impl AdminService {
             keyspaces: keyspaces.iter().map(|keyspace| keyspace.0).collect(),
         };
 
-        let own = space_report::measure(shared, &self.engine.0, request.clone());
+        let own = space::measure(shared, &self.engine.0, request.clone());
         let peers = self.calls.links.call_all_peers(timeout, |mut peer| {
             let request = request.clone();
             async move { peer.space(request).await }

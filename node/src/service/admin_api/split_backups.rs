@@ -16,7 +16,7 @@ use meridian_core::ids::ShardId;
 
 use super::backups::view_read;
 use crate::access::Authorized;
-use crate::convert::ApiError;
+use crate::api_error::ApiError;
 use crate::convert::request_scope::RequestScope;
 use crate::convert::view_tokens;
 use crate::service::AdminService;

@@ -12,14 +12,14 @@ use meridian_core::ids::KeyspaceId;
 use meridian_core::limits::ROUND_TRIP_MS_MAX;
 use meridian_proto::admin::v1 as pb;
 
-use super::peer_status;
 use crate::config::LoopbackName;
 use crate::convert::keyspace_policy::keyspace_to_wire;
-use crate::health::{NodeFault, NodeHealth, Rejected};
-use crate::mirror_ages::{self, MirrorAge};
 use crate::node_state::NodeState;
-use crate::scrub::ScrubTracker;
+use crate::reports::mirror_ages::{self, MirrorAge};
+use crate::reports::peer_status;
 use crate::service::AdminService;
+use crate::status::health::{NodeFault, NodeHealth, Rejected};
+use crate::status::scrub::ScrubTracker;
 
 fn saturated_links(links: &crate::links::Links) -> Vec<pb::SaturatedLink> {
     let saturated = links

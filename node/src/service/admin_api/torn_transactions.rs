@@ -13,12 +13,12 @@ use prost::Message as _;
 use tonic::{Request, Response, Status};
 
 use super::{AdminCtx, authorize_operator};
-use crate::convert::ApiError;
+use crate::api_error::ApiError;
 use crate::core_client::CoreCall;
-use crate::cores::RequestKind;
 use crate::limits::PAGE_BYTES_MAX;
 use crate::service::AdminService;
 use crate::service::keyspace_lookup::find_keyspace;
+use crate::usage::RequestKind;
 
 /// The timeout for one round of pages.
 const ROUND_TIME_MAX: Duration = Duration::from_secs(3);

@@ -16,12 +16,13 @@ use tonic::{Request, Response, Status};
 use super::catalog_change::{self, Resend};
 use super::{AdminCtx, authorize_operator, to_status};
 use crate::access::Principal;
-use crate::convert::ApiError;
+use crate::api_error::ApiError;
 use crate::limits::{SLOW_REQUESTS_MAX, TOP_ROWS_MAX, USAGE_REPORT_TIMEOUT};
 use crate::links::PeerRpcClient;
+use crate::reports::sizes;
 use crate::service::AdminService;
 use crate::service::keyspace_lookup::find_keyspace;
-use crate::usage::{Viewer, sizes, top};
+use crate::usage::{Viewer, top};
 
 const TOP_ROWS_DEFAULT: usize = 10;
 const SLOW_REQUESTS_DEFAULT: usize = 20;

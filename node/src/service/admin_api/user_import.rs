@@ -9,7 +9,7 @@ use meridian_core::catalog::users::User;
 use meridian_proto::admin::v1 as pb;
 
 use crate::access::PasswordService;
-use crate::convert::ApiError;
+use crate::api_error::ApiError;
 
 /// Returns the requests that recreate the `exported` user in this cluster. The list is empty for a
 /// deleted user that is already recorded as deleted. Fails if `existing` is a different user with

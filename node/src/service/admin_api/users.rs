@@ -17,10 +17,10 @@ use tonic::{Request, Response, Status};
 
 use super::catalog_change::{self, Resend};
 use super::{AdminCtx, authorize_operator, user_import};
-use crate::access::{Caller, Principal};
-use crate::access_rules::AccessRules;
-use crate::connections::RemoteInfo;
-use crate::convert::{ApiError, users as convert};
+use crate::access::{Caller, Principal, RemoteInfo};
+use crate::api_error::ApiError;
+use crate::cluster::access_rules::AccessRules;
+use crate::convert::users as convert;
 use crate::service::AdminService;
 use crate::service::keyspace_lookup::lookup_error;
 
@@ -432,7 +432,7 @@ mod tests {
 
     use super::*;
     use crate::access::UserDirectory;
-    use crate::access_rules::ClusterPolicy;
+    use crate::cluster::access_rules::ClusterPolicy;
 
     fn exported_user(roles: &[&str]) -> pb::KeptUser {
         pb::KeptUser {

@@ -12,20 +12,20 @@ use meridian_core::api::mirror::MirrorReadInfo;
 use meridian_core::api::read_levels::AnnotatedRead;
 use meridian_core::api::request::{ReadResult, Receipt, Response};
 use meridian_core::catalog::Catalog;
-use meridian_core::ids::KeyspaceId;
-use meridian_core::ids::NodeId;
+use meridian_core::ids::{KeyspaceId, NodeId};
 use meridian_proto::kv::v1 as kv;
 use meridian_proto::retry::MAJORITY_REACHABLE;
 
 use crate::access::Permissions;
+use crate::api_error::ApiError;
 use crate::convert::maps::require_whole;
 use crate::convert::request_scope::{PreparedRequest, RequestScope};
 use crate::convert::responses::ResponseMeta;
+use crate::convert::sessions;
 use crate::convert::transactions::ShardComparisons;
-use crate::convert::{ApiError, sessions};
-use crate::cores::{CompletedRequest, CoreSubmission, RequestKind, ResponseQueue, ResponseTicket};
+use crate::cores::{CompletedRequest, CoreSubmission, ResponseQueue, ResponseTicket};
 use crate::service::KvService;
-use crate::usage::{PhaseTimer, RequestSource};
+use crate::usage::{PhaseTimer, RequestKind, RequestSource};
 use meridian_core::error::EffectStatus;
 
 /// The result of an operation as a `kv.v1` response message.

@@ -16,14 +16,15 @@ use super::operate_stream::OperateStream;
 use super::scan::PageOptions;
 use super::write_order::split_into_rounds;
 use crate::access::Principal;
-use crate::convert::ApiError;
+use crate::api_error::ApiError;
 use crate::cores::{CompletedRequest, ResponseQueue};
 use crate::limits::{BATCH_OPERATIONS_MAX, DEADLINE_DEFAULT};
-use crate::service::CallContext;
 use crate::service::keyspace_lookup::find_scope;
 use crate::service::request_body::RequestMessages;
 use crate::service::watch::WatchStream;
-use crate::service::{KvService, account_of, deadline, permissions_of, response_body, size_limit};
+use crate::service::{
+    CallContext, KvService, account_of, deadline, permissions_of, response_body, size_limit,
+};
 
 /// Returns whether a call's metadata has a mirror zone forward it to the home zone.
 fn is_forwarded<T>(request: &Request<T>) -> bool {

@@ -9,12 +9,11 @@ use meridian_core::catalog::users::Permission;
 use meridian_core::ids::ShardId;
 
 use crate::access::ProtectedResource;
-use crate::convert::ApiError;
+use crate::api_error::ApiError;
 use crate::core_client::CoreCall;
-use crate::cores::RequestKind;
-use crate::service::CallContext;
-use crate::service::KvService;
 use crate::service::keyspace_lookup::find_scope;
+use crate::service::{CallContext, KvService};
+use crate::usage::RequestKind;
 
 impl KvService {
     /// Returns the number of keys that are visible to reads, or `None` if only a scan can determine

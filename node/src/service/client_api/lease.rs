@@ -13,15 +13,13 @@ use meridian_proto::kv::v1 as kv;
 use super::dispatch::fresh_op_id;
 use super::lease_acquire::AcquireAttempt;
 use crate::access::{Authorized, Permissions, Principal};
-use crate::convert::ApiError;
+use crate::api_error::ApiError;
 use crate::convert::leases;
-use crate::convert::request_scope::RequestScope;
-use crate::convert::request_scope::find_keyspace;
+use crate::convert::request_scope::{RequestScope, find_keyspace};
 use crate::core_client::CoreCall;
-use crate::cores::RequestKind;
-use crate::service::CallContext;
-use crate::service::KvService;
 use crate::service::keyspace_lookup::find_scope;
+use crate::service::{CallContext, KvService};
+use crate::usage::RequestKind;
 
 /// The keyspace and shard that store a lease, and the proof that the caller may access it.
 type LeaseLocation = (KeyspaceId, ShardId, Authorized);

@@ -19,7 +19,7 @@ use tokio::task::JoinHandle;
 
 use crate::access::Authorized;
 use crate::core_client::{CoreCall, CoreClient};
-use crate::cores::RequestKind;
+use crate::usage::RequestKind;
 
 type AcquireResult = Result<Response, Error>;
 

@@ -24,9 +24,8 @@ use tonic::{Request, Status, Streaming};
 use super::dispatch::{ReplyDestination, ResponseMode, ShardOp, WireResponse};
 use super::scan::PageOptions;
 use super::transact::validation_call;
-use crate::access::{Permissions, Principal};
-use crate::connections::RemoteInfo;
-use crate::convert::ApiError;
+use crate::access::{Permissions, Principal, RemoteInfo};
+use crate::api_error::ApiError;
 use crate::convert::request_scope::RequestScope;
 use crate::convert::transactions::ShardComparisons;
 use crate::core_client::CoreCall;
@@ -37,7 +36,7 @@ use crate::service::keyspace_lookup::find_scope;
 use crate::service::request_body::RequestMessages;
 use crate::service::size_limit::PageBudget;
 use crate::service::{KvService, deadline, size_limit};
-use crate::task::AbortOnDrop;
+use crate::support::task::AbortOnDrop;
 use crate::usage::RequestSource;
 
 pub(in crate::service) type OperateStream =

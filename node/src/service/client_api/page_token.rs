@@ -7,7 +7,7 @@ use az::SaturatingAs;
 use bytes::Bytes;
 use meridian_proto::kv::v1 as kv;
 
-use crate::convert::ApiError;
+use crate::api_error::ApiError;
 use crate::convert::request_scope::RequestScope;
 use crate::convert::responses::read_level_to_wire;
 

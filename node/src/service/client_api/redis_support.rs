@@ -16,13 +16,12 @@ use super::dispatch::ResponseMode;
 use super::scan::PageOptions;
 use super::transact::validation_call;
 use crate::access::Authorized;
-use crate::convert::ApiError;
+use crate::api_error::ApiError;
 use crate::core_client::CoreCall;
-use crate::cores::RequestKind;
 use crate::limits::RESPONSE_BYTES_DEFAULT;
-use crate::service::CallContext;
 use crate::service::keyspace_lookup::find_scope;
-use crate::service::{KvService, ShardOp};
+use crate::service::{CallContext, KvService, ShardOp};
+use crate::usage::RequestKind;
 
 impl ShardOp {
     /// Returns the operation's key, or `None` if it does not operate on a single key.

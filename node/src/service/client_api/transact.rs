@@ -11,15 +11,14 @@ use meridian_proto::kv::v1 as kv;
 
 use super::dispatch::{ShardOp, WireResponse};
 use crate::access::{Authorized, ProtectedResource};
-use crate::convert::ApiError;
+use crate::api_error::ApiError;
 use crate::convert::request_scope::RequestScope;
 use crate::convert::transactions::ShardComparisons;
 use crate::convert::view_tokens;
 use crate::core_client::CoreCall;
-use crate::cores::RequestKind;
-use crate::service::CallContext;
-use crate::service::KvService;
 use crate::service::keyspace_lookup::find_scope;
+use crate::service::{CallContext, KvService};
+use crate::usage::RequestKind;
 
 /// The index of the core that receives all requests to close a view. It notifies the other cores.
 const CLOSING_CORE: usize = 0;

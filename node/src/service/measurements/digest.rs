@@ -18,10 +18,10 @@ use meridian_core::ids::ShardId;
 use meridian_proto::admin::v1 as pb;
 
 use super::{AdminCtx, AdminService, MeasuredKeyspace, unexpected_response};
-use crate::convert::ApiError;
+use crate::api_error::ApiError;
 use crate::core_client::CoreCall;
-use crate::cores::RequestKind;
 use crate::limits::DEADLINE_MAX;
+use crate::usage::RequestKind;
 
 impl AdminService {
     pub(in crate::service) async fn digest_rows(

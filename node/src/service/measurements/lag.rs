@@ -10,9 +10,9 @@ use meridian_core::catalog::{Mode, Policy};
 use meridian_proto::admin::v1 as pb;
 
 use super::{AdminCtx, AdminService, MeasuredKeyspace, unexpected_response};
-use crate::convert::ApiError;
+use crate::api_error::ApiError;
 use crate::core_client::CoreCall;
-use crate::cores::RequestKind;
+use crate::usage::RequestKind;
 
 /// Timeout of one attempt to query the shard leaders for their lag. A leader that does not respond
 /// within this time is considered unreachable, and another one may have been elected.

@@ -20,8 +20,8 @@ use super::AdminService;
 use super::admin_api::AdminCtx;
 use super::keyspace_lookup::lookup_error;
 use crate::access::Authorized;
-use crate::convert::ApiError;
-use crate::health::Rejected;
+use crate::api_error::ApiError;
+use crate::status::health::Rejected;
 
 /// How long a failing measurement of a keyspace's lag or digest is retried. This covers transient
 /// causes: the creation or alteration of the keyspace, and leader elections.

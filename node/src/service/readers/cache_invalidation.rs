@@ -19,11 +19,10 @@ use tokio::time::sleep;
 
 use super::call_context::ReadersCallContext;
 use crate::access::{Authorized, ProtectedResource};
-use crate::convert::ApiError;
+use crate::api_error::ApiError;
 use crate::convert::request_scope::RequestScope;
 use crate::convert::watch_revisions::{self, ShardPositions};
 use crate::core_client::CoreCall;
-use crate::cores::RequestKind;
 use crate::limits::{
     CACHE_POLL_FALLBACK_WAIT, CACHE_POLL_WAIT_MAX, CACHE_POLL_WAIT_PER_SHARD,
     CACHE_POLL_WATCHERS_MAX,
@@ -31,6 +30,7 @@ use crate::limits::{
 use crate::service::KvService;
 use crate::service::client_api::scan::range_end;
 use crate::service::size_limit::{ENVELOPE_BYTES, PageBudget};
+use crate::usage::RequestKind;
 
 pub(super) async fn poll_invalidations(
     service: &KvService,

@@ -8,7 +8,7 @@ use meridian_core::catalog::Catalog;
 use tonic::Request;
 
 use crate::access::Permissions;
-use crate::convert::ApiError;
+use crate::api_error::ApiError;
 use crate::convert::request_scope::RequestScope;
 use crate::limits::DEADLINE_DEFAULT;
 use crate::service::keyspace_lookup::find_scope;

@@ -10,7 +10,7 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, sleep_until, timeout};
 
-use crate::convert::ApiError;
+use crate::api_error::ApiError;
 use crate::limits::PART_PAGES_MAX;
 
 /// The concurrency and rate limits that all parallel reads on a node share.

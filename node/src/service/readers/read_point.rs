@@ -16,12 +16,12 @@ use meridian_proto::kv::v1 as kv;
 
 use super::call_context::ReadersCallContext;
 use crate::access::ProtectedResource;
+use crate::api_error::ApiError;
 use crate::convert::request_scope::RequestScope;
-use crate::convert::{ApiError, view_tokens};
+use crate::convert::view_tokens;
 use crate::core_client::CoreCall;
-use crate::cores::RequestKind;
-use crate::service::CallContext;
-use crate::service::KvService;
+use crate::service::{CallContext, KvService};
+use crate::usage::RequestKind;
 
 pub(super) async fn open(
     service: &KvService,

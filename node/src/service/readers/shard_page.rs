@@ -18,15 +18,15 @@ use super::call_context::ReadersCallContext;
 use super::rate_limit::ParallelReadLimiter;
 use super::read_point::read_level_at;
 use crate::access::ProtectedResource;
-use crate::convert::ApiError;
+use crate::api_error::ApiError;
 use crate::convert::maps::require_whole;
 use crate::convert::request_scope::RequestScope;
 use crate::core_client::CoreCall;
-use crate::cores::RequestKind;
 use crate::limits::PART_ROW_OVERHEAD_BYTES;
 use crate::service::KvService;
 use crate::service::client_api::scan::range_end;
 use crate::service::size_limit::{ENVELOPE_BYTES, PageBudget};
+use crate::usage::RequestKind;
 use meridian_core::error::EffectStatus;
 
 type ScannedKeys = Vec<(Bytes, SiblingSet)>;

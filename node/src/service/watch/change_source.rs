@@ -16,12 +16,12 @@ use meridian_core::reads::watch::{self, WatchResult};
 
 use super::remote_poller::RemoteShardPoller;
 use crate::access::Authorized;
-use crate::convert::ApiError;
+use crate::api_error::ApiError;
 use crate::convert::watch_revisions::ShardPositions;
 use crate::core_client::CoreCall;
-use crate::cores::RequestKind;
 use crate::limits::WATCH_REMOTE_TIMEOUT;
 use crate::service::KvService;
+use crate::usage::RequestKind;
 
 /// Delay before a page is read again because the replica that returned it lags behind another one.
 const LAGGING_REPLICA_DELAY: Duration = Duration::from_millis(10);

@@ -23,10 +23,10 @@ use tokio::time::sleep;
 use super::change_source::changes_call;
 use crate::access::Authorized;
 use crate::core_client::{CoreCall, CoreClient};
-use crate::cores::RequestKind;
 use crate::limits::{
     KEY_WAIT_LEADER_INTERVAL, KEY_WAIT_PAUSE_MAX, KEY_WAIT_PAUSE_MIN, WATCH_REMOTE_TIMEOUT,
 };
+use crate::usage::RequestKind;
 
 /// The origin of a wake-up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

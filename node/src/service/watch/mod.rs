@@ -42,12 +42,12 @@ use tonic::Status;
 use super::KvService;
 use super::size_limit::{ENVELOPE_BYTES, PageBudget};
 use crate::access::{Authorized, Permissions, Principal, ProtectedResource, while_authorized};
-use crate::change_notifier::WatcherRegistration;
-use crate::convert::ApiError;
+use crate::api_error::ApiError;
 use crate::convert::maps::require_whole;
 use crate::convert::operations::check_key;
 use crate::convert::request_scope::RequestScope;
 use crate::convert::watch_revisions::{self, ShardPositions};
+use crate::cores::change_notifier::WatcherRegistration;
 use crate::limits::{
     PAGE_BYTES_MAX, WATCH_MESSAGES_MAX, WATCH_PAGE_BYTES, WATCH_PAGE_CHANGES,
     WATCH_PROGRESS_INTERVAL, WATCH_SKIPPED_MAX, WATCH_TIMEOUT, WATCHERS_MAX,

@@ -12,9 +12,9 @@ use prost::Message as _;
 use tokio::sync::{mpsc, oneshot};
 
 use super::WatchStream;
-use crate::convert::ApiError;
+use crate::api_error::ApiError;
 use crate::memory::{BufferAccount, BufferCharge};
-use crate::task::AbortOnDrop;
+use crate::support::task::AbortOnDrop;
 
 /// The sending half of a watch's response queue. It is owned by the task that reads the changes.
 pub(super) struct EventSender {

@@ -3,8 +3,8 @@
 
 use meridian_core::ids::KeyspaceId;
 
-use crate::convert::ApiError;
-use crate::health::{NodeFault, NodeHealth, Rejected};
+use crate::api_error::ApiError;
+use crate::status::health::{NodeFault, NodeHealth, Rejected};
 
 /// Fails with a retryable error if the watches of `keyspace` should move to another node.
 pub(super) fn check_receives_changes(
@@ -28,7 +28,7 @@ pub(super) fn check_receives_changes(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::health::{RejectingShards, Rejection};
+    use crate::status::health::{RejectingShards, Rejection};
 
     #[test]
     fn watch_moves_only_if_a_fault_of_this_node_affects_its_keyspace() {

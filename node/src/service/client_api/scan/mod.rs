@@ -21,13 +21,14 @@ use meridian_proto::kv::v1 as kv;
 use super::dispatch::ResponseMode;
 use super::page_token::ScanFingerprint;
 use crate::access::{Authorized, ProtectedResource};
+use crate::api_error::ApiError;
 use crate::convert::operations::check_stamped;
 use crate::convert::request_scope::RequestScope;
 use crate::convert::transactions::version_stamps;
-use crate::convert::{ApiError, view_tokens};
+use crate::convert::view_tokens;
 use crate::core_client::CoreCall;
-use crate::cores::RequestKind;
 use crate::limits::SCAN_LIMIT_DEFAULT;
+use crate::usage::RequestKind;
 
 /// Options of a scan that depend on the caller rather than on the scan request.
 #[derive(Clone, Copy, Debug)]

@@ -19,12 +19,12 @@ use prost::Message as _;
 
 use super::{MergedPage, PageOptions, ScanPlan, ScanSource, shares};
 use crate::access::Permissions;
+use crate::api_error::ApiError;
 use crate::convert::maps::require_whole;
 use crate::convert::request_scope::RequestScope;
 use crate::convert::responses::{mirror_to_wire, read_level_to_wire as level_to_wire};
-use crate::convert::{ApiError, sessions};
-use crate::limits::SCAN_RESERVATION_BYTES;
-use crate::limits::SESSION_SIZE_BYTES_MAX;
+use crate::convert::sessions;
+use crate::limits::{SCAN_RESERVATION_BYTES, SESSION_SIZE_BYTES_MAX};
 use crate::service::KvService;
 use crate::service::client_api::dispatch::ResponseMode;
 use crate::service::keyspace_lookup::find_scope;
