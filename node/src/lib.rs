@@ -38,7 +38,6 @@ mod links;
 mod memory;
 mod metrics;
 mod monitors;
-mod node_state;
 mod peer_service;
 mod rebuild;
 mod redis;

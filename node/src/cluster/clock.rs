@@ -103,6 +103,10 @@ impl Clock {
         now.wall_ms * 1000 + now.mono_ns / 1000 % 1000
     }
 
+    pub(crate) fn uptime_ms(&self) -> u64 {
+        self.mono_ns() / meridian_core::time::MS
+    }
+
     /// Returns the nanoseconds of monotonic time since this clock was started.
     pub(crate) fn mono_ns(&self) -> u64 {
         time_since_boot()

@@ -43,7 +43,7 @@ pub(super) async fn overview(user: &ConsoleUser<'_>) -> Result<Value, Status> {
             )
         })
         .collect();
-    let now_ms = user.console.calls.shared.clock.times().wall_ms;
+    let now_ms = user.console.calls.cluster.clock.times().wall_ms;
     let statuses: Vec<_> = reported.values().map(|reported| &reported.status).collect();
     Ok(json!({
         "headline": HealthSummary::new(&topology, statuses.iter().copied(), now_ms),

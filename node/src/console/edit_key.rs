@@ -100,13 +100,9 @@ pub(super) async fn apply_edit(user: &ConsoleUser<'_>, params: &Value) -> Result
         } else {
             &version.value
         })),
-        fields: before
-            .into_iter()
-            .flat_map(map_fields)
-            .map(
+        fields: before.into_iter().flat_map(map_fields).map(
                 |(name, value)| json!({ "name": encoding::to_base64(&name), "value": encoding::to_base64(&value) })
-            )
-            .collect(),
+            ).collect(),
         count: before.is_some_and(|version| version.count),
         expires_at_ms: Some(old_expiry_ms),
         ..edit
@@ -137,7 +133,7 @@ fn version_to_replace<'a>(
 
 fn remaining_ttl_ms(user: &ConsoleUser<'_>, expires_at_ms: u64) -> Result<u64, Status> {
     let remaining_ms =
-        expires_at_ms.saturating_sub(user.console.calls.shared.clock.times().wall_ms);
+        expires_at_ms.saturating_sub(user.console.calls.cluster.clock.times().wall_ms);
     if expires_at_ms > 0 && remaining_ms == 0 {
         return Err(Status::aborted(
             "the key was not modified, because its TTL has already expired",

@@ -36,7 +36,7 @@ pub(super) async fn list_keys(user: &ConsoleUser<'_>, params: &Value) -> Result<
     );
     let (service, permissions) = (&user.console.service, user.session.principal.permissions());
     let dir_len =
-        (service.calls.shared.catalog().level >= FeatureLevel::KEY_COUNTS).then_some(prefix.len());
+        (service.calls.cluster.catalog().level >= FeatureLevel::KEY_COUNTS).then_some(prefix.len());
     let page_token = encoding::bytes_field(params, "from")?;
     let scan = kv::Scan {
         prefix,
@@ -171,7 +171,7 @@ fn readable_prefixes(user: &ConsoleUser<'_>, keyspace: &str, requested: &[u8]) -
     let lineage = user
         .console
         .calls
-        .shared
+        .cluster
         .catalog()
         .keyspace_named(keyspace)?
         .lineage;

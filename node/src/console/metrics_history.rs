@@ -31,7 +31,7 @@ pub(super) async fn last_hour(user: &ConsoleUser<'_>, params: &Value) -> Result<
         .await?
         .into_inner();
     let keyspace = selected_keyspace(&topology, &encoding::string_field(params, "keyspace"))?;
-    let now_ms = user.console.calls.shared.clock.times().wall_ms;
+    let now_ms = user.console.calls.cluster.clock.times().wall_ms;
     let history = fetch_histories(&user.console.calls, keyspace.map(|one| one.id)).await;
     let copies = copies_of_unreachable(user, &topology, &history, keyspace.is_none());
     let members = topology.nodes.iter().filter(|node| !node.awaited);
@@ -121,10 +121,12 @@ async fn fetch_histories(
             })
             .await
         });
-    let (mut histories, shared) = (from_peers.await, &calls.shared);
+    let mut histories = from_peers.await;
     histories.insert(
-        shared.node,
-        shared.history.to_response(keyspace, shared.uptime_ms()),
+        calls.cluster.local.id,
+        calls
+            .history
+            .to_response(keyspace, calls.cluster.clock.uptime_ms()),
     );
     histories
 }

@@ -107,7 +107,7 @@ impl Console {
     }
 
     fn zone_ids_by_name(&self) -> BTreeMap<String, u32> {
-        let catalog = self.calls.shared.catalog();
+        let catalog = self.calls.cluster.catalog();
         let zones = catalog.zones.iter();
         zones
             .map(|(id, name)| (name.clone(), u32::from(id.0)))
@@ -116,7 +116,7 @@ impl Console {
 
     /// Returns the number of zones that store `keyspace`, or 0 if it does not exist.
     fn zone_count(&self, keyspace: &str) -> u32 {
-        let catalog = self.calls.shared.catalog();
+        let catalog = self.calls.cluster.catalog();
         let found = catalog.keyspace_named(keyspace);
         let total = catalog.zones.len();
         let zones = found.map_or(0, |found| match found.policy.zones.len() {

@@ -32,7 +32,7 @@ impl PeerSamples {
     pub(super) async fn poll(&self, calls: &CoreClient) {
         loop {
             tokio::time::sleep(Duration::from_millis(STEP_MS)).await;
-            let step = calls.shared.clock.times().wall_ms / STEP_MS;
+            let step = calls.cluster.clock.times().wall_ms / STEP_MS;
             let request = HistoryRequest {
                 keyspace: None,
                 from_step: step.saturating_sub(POLLED_STEPS),
@@ -45,7 +45,7 @@ impl PeerSamples {
             for (node, history) in fetch.await {
                 self.record(node, &history.samples);
             }
-            let catalog = calls.shared.catalog();
+            let catalog = calls.cluster.catalog();
             self.0
                 .lock()
                 .retain(|node, _| catalog.nodes.contains_key(node));

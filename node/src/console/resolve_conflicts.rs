@@ -119,9 +119,14 @@ impl ConsoleUser<'_> {
         key: &[u8],
         context: &[u8],
     ) -> Result<CausalContext, Status> {
-        let shared = &self.console.calls.shared;
-        let catalog = shared.catalog();
-        let scope = RequestScope::find(&catalog, keyspace, shared.zone, shared.clock.times());
+        let cluster = &self.console.calls.cluster;
+        let catalog = cluster.catalog();
+        let scope = RequestScope::find(
+            &catalog,
+            keyspace,
+            cluster.local.zone,
+            cluster.clock.times(),
+        );
         let decoded = scope.and_then(|scope| scope.open_context(key, context));
         decoded.map_err(|error| error.to_status())
     }
@@ -140,7 +145,7 @@ pub(super) async fn write_key(
 ) -> Result<kv::WriteResponse, Status> {
     let (keyspace, intent) = (keyspace.to_owned(), intent.into());
     let op_id = Some(op_id_to_wire(OpId {
-        stamp_ms: user.console.calls.shared.clock.stamp_ms(),
+        stamp_ms: user.console.calls.cluster.clock.stamp_ms(),
         id: fresh_op_id(),
     }));
     if !resolved.fields.is_empty() {

@@ -72,12 +72,12 @@ impl StatusCache {
     }
 
     async fn fetch_all(&self) -> StatusSamples {
-        let shared = &self.calls.shared;
-        let catalog = shared.catalog();
+        let cluster = &self.calls.cluster;
+        let catalog = cluster.catalog();
         let peers = catalog.nodes.iter();
-        let peers = peers.filter(|(id, node)| **id != shared.node && !node.is_pending_join());
+        let peers = peers.filter(|(id, node)| **id != cluster.local.id && !node.is_pending_join());
         let peer_samples = peers.map(|(id, _)| async {
-            let limit = PEER_TIMEOUT + shared.round_trips.longest();
+            let limit = PEER_TIMEOUT + cluster.round_trips.longest();
             let sample = timeout(limit, self.calls.links.fetch_status(*id)).await;
             Some((*id, sample.ok()??))
         });
@@ -89,7 +89,7 @@ impl StatusCache {
         peer_samples
             .into_iter()
             .flatten()
-            .chain([(shared.node, local)])
+            .chain([(cluster.local.id, local)])
             .collect()
     }
 }

@@ -1,7 +1,7 @@
 //! Sends requests to the cores and waits for all of their responses. Unary calls, scans, admin.v1
 //! and the metrics endpoint use this module.
 
-pub(crate) mod recent_successes;
+mod recent_successes;
 mod request_usage;
 
 use std::collections::BTreeMap;
@@ -22,11 +22,14 @@ use meridian_core::error::EffectStatus;
 use meridian_core::ids::{KeyspaceId, ShardId};
 
 use crate::access::Authorized;
+use crate::cluster::ClusterState;
 use crate::cores::{CompletedRequest, CoreSubmission, Cores, ResponseQueue, ResponseTicket};
-use crate::history::{Attempt, AttemptOutcome};
+use crate::history::{Attempt, AttemptOutcome, ConsoleHistory};
 use crate::links::Links;
-use crate::node_state::NodeState;
-use crate::usage::{PhaseTimer, RequestKind, RequestSource};
+use crate::metrics::Metrics;
+use crate::status::LocalStatus;
+use crate::usage::{NodeUsage, PhaseTimer, RequestKind, RequestSource};
+use recent_successes::RecentSuccesses;
 
 /// Extra time to wait for a response after the request's deadline. It is needed because a core
 /// thread reports an expired deadline only on its next timer tick.
@@ -66,14 +69,47 @@ pub(crate) fn control_call(request: impl Into<Request>, authorized: Authorized) 
 /// machines that run its replicas.
 #[derive(Debug)]
 pub(crate) struct CoreClient {
-    pub(crate) shared: Arc<NodeState>,
+    /// The inboxes of the core threads.
     pub(crate) cores: Arc<Cores>,
+    /// The links on which the cores reach their peers, which also carry calls to other nodes.
     pub(crate) links: Arc<Links>,
+    /// The catalog and the clock, from which requests are built.
+    pub(crate) cluster: Arc<ClusterState>,
+    /// Decides whether the node accepts requests.
+    pub(crate) status: Arc<LocalStatus>,
+    /// Counts and times every response.
+    pub(crate) metrics: Arc<Metrics>,
+    /// Samples the responses, and logs the slow ones.
+    pub(crate) usage: Arc<NodeUsage>,
+    pub(crate) history: ConsoleHistory,
+    pub(crate) successes: RecentSuccesses,
     /// A round-robin counter that selects the core thread on which the next view is opened.
-    pub(crate) round_robin: AtomicUsize,
+    round_robin: AtomicUsize,
 }
 
 impl CoreClient {
+    /// Creates the client of running cores.
+    pub(crate) fn new(
+        cores: Arc<Cores>,
+        links: Arc<Links>,
+        cluster: Arc<ClusterState>,
+        status: Arc<LocalStatus>,
+        metrics: Arc<Metrics>,
+        usage: Arc<NodeUsage>,
+    ) -> Self {
+        Self {
+            cores,
+            links,
+            cluster,
+            status,
+            metrics,
+            usage,
+            history: ConsoleHistory::default(),
+            successes: RecentSuccesses::default(),
+            round_robin: AtomicUsize::new(0),
+        }
+    }
+
     /// Creates the `ResponseTicket` for `call`: the record that accompanies a pending request and routes
     /// its response to `replies`. The fields that are only needed to encode a client response, such
     /// as the key and the session token, are left empty.
@@ -93,7 +129,7 @@ impl CoreClient {
             timer: PhaseTimer::start(started),
             source: RequestSource::current(),
             request_bytes: 0,
-            deadline_ns: self.shared.clock.now().after_ms(millis(timeout)),
+            deadline_ns: self.cluster.clock.now().after_ms(millis(timeout)),
             keyspace: call.keyspace,
             shard: call.shard,
             key: Bytes::new(),
@@ -114,7 +150,7 @@ impl CoreClient {
         calls: Vec<CoreCall>,
         timeout: Duration,
     ) -> Vec<Result<Response, Error>> {
-        if self.shared.is_bootstrapping() {
+        if self.status.lifecycle.is_bootstrapping() {
             return calls.iter().map(|_| Err(Error::NotAdmitted)).collect();
         }
         let replies = ResponseQueue::new();
@@ -175,7 +211,8 @@ impl CoreClient {
         level: ReadLevel,
         timeout: Duration,
     ) -> Result<Option<MirrorReadInfo>, Error> {
-        if keyspace.policy.mode != Mode::Snapshot || keyspace.policy.home == Some(self.shared.zone)
+        if keyspace.policy.mode != Mode::Snapshot
+            || keyspace.policy.home == Some(self.cluster.local.zone)
         {
             return Ok(None);
         }
@@ -279,25 +316,22 @@ impl CoreClient {
             return;
         }
         if done.result.is_ok() && needs_quorum(&done.ticket) {
-            self.shared
-                .successes
+            self.successes
                 .record(done.ticket.keyspace, done.ticket.shard);
         }
 
         let (ticket, latency) = (&done.ticket, done.ticket.started.elapsed());
         let error = done.result.as_ref().err();
         let reason = error.map_or("ok", Error::reason);
-        self.shared
-            .metrics
-            .record_request(ticket.kind, reason, latency);
+        self.metrics.record_request(ticket.kind, reason, latency);
         if ticket.kind.accesses_data() {
-            request_usage::record_completed(&self.shared, done, latency);
+            request_usage::record_completed(&self.cluster, &self.usage, done, latency);
         }
 
         let left_ns = error.map_or(0, |_| {
             ticket
                 .deadline_ns
-                .saturating_sub(self.shared.clock.now().mono_ns)
+                .saturating_sub(self.cluster.clock.now().mono_ns)
         });
         self.record_attempt(&Attempt {
             keyspace: ticket.keyspace,
@@ -320,9 +354,7 @@ impl CoreClient {
         kind: RequestKind,
         reason: &'static str,
     ) {
-        self.shared
-            .metrics
-            .record_request(kind, reason, Duration::ZERO);
+        self.metrics.record_request(kind, reason, Duration::ZERO);
         self.record_attempt(&Attempt {
             keyspace,
             shard: ShardId(0),
@@ -337,21 +369,19 @@ impl CoreClient {
     }
 
     fn record_attempt(&self, attempt: &Attempt<'_>) {
-        let shared = &self.shared;
-        shared.history.record_attempt(attempt);
+        self.history.record_attempt(attempt);
         if attempt.kind.accesses_data() {
-            shared
-                .metrics
+            self.metrics
                 .keyspaces
-                .record(attempt, || shared.catalog());
+                .record(attempt, || self.cluster.catalog());
         }
     }
 
     /// Reports to this node's core threads whether the node is healthy, short of disk space,
     /// stopping or damaged.
     pub(crate) fn publish_condition(&self) {
-        let shared = &self.shared;
-        self.cores.report_condition(shared.node, shared.condition());
+        self.cores
+            .report_condition(self.cluster.local.id, self.status.condition());
     }
 
     /// Returns the status of every Raft group that has a replica on this node, or `None` if a core

@@ -9,15 +9,20 @@ use meridian_core::Error;
 use meridian_core::api::request::{ReadResult, Response};
 use meridian_core::api::transaction::ActionResult;
 
+use crate::cluster::ClusterState;
 use crate::cores::{CompletedRequest, ResponseTicket};
 use crate::limits::SAMPLE_KEYS_MAX;
-use crate::node_state::NodeState;
-use crate::usage::{Load, RequestKind, Sample, TimedRequest, log_if_slow, reported_key};
+use crate::usage::{Load, NodeUsage, RequestKind, Sample, TimedRequest, log_if_slow, reported_key};
 
 /// Records a request for data that has taken `duration`.
-pub(crate) fn record_completed(shared: &NodeState, done: &CompletedRequest, duration: Duration) {
+pub(crate) fn record_completed(
+    cluster: &ClusterState,
+    usage: &NodeUsage,
+    done: &CompletedRequest,
+    duration: Duration,
+) {
     let ticket = &done.ticket;
-    let mut load = measure(shared, done);
+    let mut load = measure(cluster, done);
     // A Redis command is counted by its connection, also if another node runs it.
     if ticket
         .source
@@ -30,10 +35,7 @@ pub(crate) fn record_completed(shared: &NodeState, done: &CompletedRequest, dura
         };
     }
     if load.is_request || load.is_conflict {
-        shared
-            .usage
-            .sampler
-            .offer(load, || describe(shared, ticket));
+        usage.sampler.offer(load, || describe(cluster, ticket));
     }
 
     // A request for a lock waits for its holder on purpose.
@@ -47,8 +49,8 @@ pub(crate) fn record_completed(shared: &NodeState, done: &CompletedRequest, dura
     if let Some(mut command) = source.command() {
         let end = ticket.started + duration;
         command.add(ticket.started, end, ticket.timer.finish(end));
-    } else if duration >= shared.usage.slow_log.threshold
-        && let Some(keyspace) = shared.catalog().keyspaces.get(&ticket.keyspace)
+    } else if duration >= usage.slow_log.threshold
+        && let Some(keyspace) = cluster.catalog().keyspaces.get(&ticket.keyspace)
     {
         let request = TimedRequest {
             source,
@@ -59,7 +61,7 @@ pub(crate) fn record_completed(shared: &NodeState, done: &CompletedRequest, dura
             duration,
             phases: ticket.timer.finish(ticket.started + duration),
         };
-        log_if_slow(shared, &request);
+        log_if_slow(cluster, usage, &request);
     }
 }
 
@@ -71,8 +73,8 @@ fn keys(ticket: &ResponseTicket) -> &[Bytes] {
     }
 }
 
-fn describe(shared: &NodeState, ticket: &ResponseTicket) -> Option<Sample> {
-    let sharding = shared.catalog().sharding_of(ticket.keyspace)?;
+fn describe(cluster: &ClusterState, ticket: &ResponseTicket) -> Option<Sample> {
+    let sharding = cluster.catalog().sharding_of(ticket.keyspace)?;
     let keys = keys(ticket).iter().take(SAMPLE_KEYS_MAX);
     let mut keys: Vec<_> = keys
         .map(|key| (sharding.shard_of(key), reported_key(key)))
@@ -90,9 +92,9 @@ fn describe(shared: &NodeState, ticket: &ResponseTicket) -> Option<Sample> {
     })
 }
 
-fn measure(shared: &NodeState, done: &CompletedRequest) -> Load {
+fn measure(cluster: &ClusterState, done: &CompletedRequest) -> Load {
     let shows_conflict = |set: &SiblingSet| {
-        let catalog = shared.catalog();
+        let catalog = cluster.catalog();
         let keyspace = catalog.keyspaces.get(&done.ticket.keyspace);
         keyspace.is_some_and(|keyspace| catalog.conflict_policy(keyspace).is_conflict(set))
     };

@@ -32,11 +32,11 @@ impl CoreThread {
             core = self.index,
             "the disk is full; writes are paused until space is freed"
         );
-        self.shared.record_disk_stall(true);
+        self.context.status.disk_space.record_stall(true);
         loop {
             match self.reject_requests_for(DISK_FULL_RETRY) {
                 LoopControl::Stop => {
-                    self.shared.record_disk_stall(false);
+                    self.context.status.disk_space.record_stall(false);
                     break Err(StorageError::Poisoned);
                 }
                 LoopControl::Continue => {}
@@ -48,7 +48,7 @@ impl CoreThread {
                         core = self.index,
                         "disk space is available again; resuming writes"
                     );
-                    self.shared.record_disk_stall(false);
+                    self.context.status.disk_space.record_stall(false);
                     break outcome;
                 }
             }
@@ -100,7 +100,7 @@ impl CoreThread {
     /// the shard's Raft group has other voters, they soon elect a leader without this core, so
     /// `NotLeader` sends the client to another node.
     fn stall_error(&self, ticket: &ResponseTicket) -> Error {
-        let zone = self.shared.zone;
+        let zone = self.context.cluster.local.zone;
         let group = self
             .catalog
             .serving_group(ticket.keyspace, ticket.shard, zone);
@@ -112,7 +112,7 @@ impl CoreThread {
     }
 
     fn expire_pending(&mut self) {
-        let now = self.shared.clock.mono_ns();
+        let now = self.context.cluster.clock.mono_ns();
         let expired: Vec<u64> = self
             .pending
             .iter()
@@ -133,7 +133,7 @@ impl CoreThread {
     }
 
     pub(super) fn fail_request(&self, ticket: ResponseTicket, error: Error) {
-        self.shared.remove_in_flight(1);
+        self.context.status.lifecycle.remove_in_flight(1);
         CompletedRequest {
             ticket,
             served_by: None,

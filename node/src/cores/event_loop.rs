@@ -29,10 +29,9 @@ use thiserror::Error as ThisError;
 
 use super::heartbeat_replay::{LastHeartbeats, ThreadCpuTime, replay_during_long_turns};
 use super::response_queue::ResponseTicket;
-use super::{CoreSubmission, Cores, FailedRead, Inbox, InboxDepth, InboxItem};
+use super::{CoreContext, CoreSubmission, Cores, FailedRead, Inbox, InboxDepth, InboxItem};
 use crate::limits::{TURN_BYTES_MAX, TURN_INPUTS_MAX};
 use crate::links::Links;
-use crate::node_state::NodeState;
 use crate::support::log_limiter::LogLimiter;
 use crate::usage::Phase;
 
@@ -70,7 +69,7 @@ pub(super) struct CoreThread {
     /// The handle to all cores of the node, including this one. It is weak so that the threads exit
     /// when the last strong reference is dropped.
     pub(super) cores: Weak<Cores>,
-    pub(super) shared: Arc<NodeState>,
+    pub(super) context: Arc<CoreContext>,
     pub(super) links: Arc<Links>,
     pub(super) runtime: tokio::runtime::Handle,
     pub(super) catalog: Arc<Catalog>,
@@ -143,7 +142,7 @@ enum NextLoopAction {
 pub(crate) fn start(
     configs: Vec<CoreConfig>,
     engine: &Arc<dyn Engine>,
-    shared: &Arc<NodeState>,
+    context: &Arc<CoreContext>,
     links: &Arc<Links>,
 ) -> Result<(Arc<Cores>, Vec<JoinHandle<()>>), CoreStartError> {
     let mut inboxes = Vec::new();
@@ -154,13 +153,13 @@ pub(crate) fn start(
             sender,
             depth: Arc::default(),
         };
-        threads.push(open(config, engine, shared, links, receiver, &inbox)?);
+        threads.push(open(config, engine, context, links, receiver, &inbox)?);
         inboxes.push(inbox);
     }
     init_first_core(&mut threads, &inboxes);
     let cores = Arc::new(Cores {
         inboxes,
-        shared: Arc::clone(shared),
+        context: Arc::clone(context),
     });
     for thread in &mut threads {
         thread.cores = Arc::downgrade(&cores);
@@ -172,16 +171,19 @@ pub(crate) fn start(
 fn open(
     config: CoreConfig,
     engine: &Arc<dyn Engine>,
-    shared: &Arc<NodeState>,
+    context: &Arc<CoreContext>,
     links: &Arc<Links>,
     receiver: Receiver<InboxItem>,
     inbox: &Inbox,
 ) -> Result<CoreThread, CoreStartError> {
     let index = config.core_index;
     let tick = Duration::from_millis(config.timing.tick_ms);
-    let core = Core::open(config, Arc::clone(engine), shared.clock.now())
+    let core = Core::open(config, Arc::clone(engine), context.cluster.clock.now())
         .map_err(|source| CoreStartError::Open { index, source })?;
-    shared.clock.observe_stamp(core.max_op_id_stamp_ms());
+    context
+        .cluster
+        .clock
+        .observe_stamp(core.max_op_id_stamp_ms());
     Ok(CoreThread {
         index: u64::from(index),
         catalog: core.catalog(),
@@ -191,7 +193,7 @@ fn open(
         depth: Arc::clone(&inbox.depth),
         other_inboxes: Vec::new(),
         cores: Weak::new(),
-        shared: Arc::clone(shared),
+        context: Arc::clone(context),
         links: Arc::clone(links),
         runtime: tokio::runtime::Handle::current(),
         out: Outputs::default(),
@@ -214,10 +216,14 @@ fn init_first_core(threads: &mut [CoreThread], inboxes: &[Inbox]) {
         return;
     };
     first.other_inboxes = inboxes.iter().skip(1).cloned().collect();
-    first.shared.set_store_validity(first.core.store_validity());
+    first
+        .context
+        .status
+        .store
+        .set_validity(first.core.store_validity());
     // Publish the users before the catalog, so that no client is served with a permission that may
     // have been revoked.
-    first.shared.set_users(first.core.users());
+    first.context.cluster.set_users(first.core.users());
     let catalog = Arc::clone(&first.catalog);
     if catalog.revision > 0 {
         first.publish_catalog(catalog);
@@ -235,8 +241,10 @@ fn spawn(thread: CoreThread) -> Result<JoinHandle<()>, CoreStartError> {
 impl Drop for CoreThread {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            self.shared
-                .record_store_failure(format!("core thread {} panicked", self.index));
+            self.context
+                .status
+                .store
+                .record_failure(format!("core thread {} panicked", self.index));
         }
     }
 }
@@ -258,12 +266,14 @@ impl CoreThread {
             if Instant::now() >= next_tick {
                 // Check the certainty before reading the clock, so that a clock reported as certain
                 // is the one that the nodes agreed on.
-                self.core.set_clock_agreed(self.shared.clock.is_certain());
-                self.core.set_op_id_stamp(self.shared.clock.stamp_ms());
+                self.core
+                    .set_clock_agreed(self.context.cluster.clock.is_certain());
+                self.core
+                    .set_op_id_stamp(self.context.cluster.clock.stamp_ms());
                 self.core.set_link_delays(self.links.delays());
                 self.core
-                    .set_keyspace_bytes(Arc::clone(&self.shared.usage.sizes.borrow().quota_bytes));
-                let now = self.shared.clock.now();
+                    .set_keyspace_bytes(Arc::clone(&self.context.usage.sizes.borrow().quota_bytes));
+                let now = self.context.cluster.clock.now();
                 self.core.step(now, Input::Tick, &mut self.out);
                 self.heartbeats.tick();
                 next_tick = (next_tick + self.tick).max(Instant::now());
@@ -299,7 +309,7 @@ impl CoreThread {
         let Some(at_ns) = self.core.next_wakeup_ns() else {
             return next_tick;
         };
-        let remaining_ns = at_ns.saturating_sub(self.shared.clock.now().mono_ns);
+        let remaining_ns = at_ns.saturating_sub(self.context.cluster.clock.now().mono_ns);
         next_tick.min(Instant::now() + Duration::from_nanos(remaining_ns))
     }
 
@@ -331,7 +341,7 @@ impl CoreThread {
     /// Steps the core with one work item and returns the item's size. Returns `None` if the thread
     /// must stop.
     fn step_work(&mut self, work: InboxItem) -> Option<TurnInputSize> {
-        let now = self.shared.clock.now();
+        let now = self.context.cluster.clock.now();
         match work {
             InboxItem::Requests(submissions) => Some(self.step_requests(now, submissions)),
             InboxItem::Peer {
@@ -401,7 +411,7 @@ impl CoreThread {
     ) {
         self.pending.insert(read.id.0, Box::new(ticket));
         let (read, result) = (Box::new(read), Box::new(Err(error)));
-        let now = self.shared.clock.now();
+        let now = self.context.cluster.clock.now();
         self.core
             .step(now, Input::ReadFinished { read, result }, &mut self.out);
     }
@@ -444,7 +454,7 @@ impl CoreThread {
     /// to the store as one batch, and dispatches its outputs.
     fn run_turns(&mut self) -> NextLoopAction {
         for _ in 0..TURNS_MAX {
-            let now = self.shared.clock.now();
+            let now = self.context.cluster.clock.now();
             let Some(turn) = self.core.turn(now, &mut self.out) else {
                 if self.core.is_poisoned() {
                     self.stop_node(format!(
@@ -462,8 +472,9 @@ impl CoreThread {
                 return NextLoopAction::Stop;
             }
             self.core
-                .on_batch_written(self.shared.clock.now(), &mut self.out);
-            self.shared
+                .on_batch_written(self.context.cluster.clock.now(), &mut self.out);
+            self.context
+                .cluster
                 .clock
                 .observe_stamp(self.core.max_op_id_stamp_ms());
             self.deliver_all();
@@ -484,7 +495,7 @@ impl CoreThread {
         }
         match outcome {
             Ok(()) => {
-                self.shared
+                self.context
                     .metrics
                     .record_write(started.elapsed(), bytes, durability);
                 if durability == Durability::Synced {
@@ -515,7 +526,7 @@ impl CoreThread {
     fn handle_write_failure(&mut self, error: &StorageError) -> LoopControl {
         tracing::error!(core = self.index, %error, "a write to the store failed; stopping the node");
         self.core
-            .on_write_failed(self.shared.clock.now(), &mut self.out);
+            .on_write_failed(self.context.cluster.clock.now(), &mut self.out);
         self.stop_node(format!("a write to the store failed: {error}"));
         LoopControl::Stop
     }
@@ -536,7 +547,7 @@ impl CoreThread {
         {
             self.fail_request(ticket, Error::Poisoned);
         }
-        self.shared.record_store_failure(reason);
+        self.context.status.store.record_failure(reason);
     }
 
     /// Reports to the other cores and the services whether this node's store is the one that the
@@ -545,12 +556,13 @@ impl CoreThread {
         for other in &self.other_inboxes {
             drop(other.send(InboxItem::StoreValidity(validity)));
         }
-        self.shared.set_store_validity(validity);
+        self.context.status.store.set_validity(validity);
     }
 
     /// Sends the routes to unreachable nodes to the other cores.
     pub(super) fn publish_peer_routes(&self, routes: &Arc<PeerRoutes>) {
-        self.shared
+        self.context
+            .cluster
             .reachability
             .set_relayed(|node| routes.relays.contains_key(&node));
         for other in &self.other_inboxes {
@@ -576,7 +588,6 @@ impl CoreThread {
             drop(other.send(InboxItem::Catalog(Arc::clone(&catalog))));
         }
         self.links.apply_catalog(&catalog);
-        self.shared.set_catalog(catalog);
-        self.shared.change_notifier.notify_all();
+        self.context.publish_catalog(&catalog);
     }
 }

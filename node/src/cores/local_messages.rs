@@ -15,7 +15,11 @@ use meridian_core::api::message_size::estimate_size;
 impl Cores {
     /// Delivers messages that this node addressed to itself to their destination cores.
     pub(super) fn deliver_local(&self, messages: Vec<PeerMessage>) {
-        let batches = group_by_core(messages, &self.shared.catalog(), self.inboxes.len());
+        let batches = group_by_core(
+            messages,
+            &self.context.cluster.catalog(),
+            self.inboxes.len(),
+        );
         for (inbox, (batch, bytes)) in self.inboxes.iter().zip(batches) {
             self.deliver_local_to(inbox, batch, bytes);
         }
@@ -26,12 +30,12 @@ impl Cores {
             return;
         }
         let queued_bytes = &inbox.depth.peer_bytes;
-        if queued_bytes.load(Ordering::Relaxed) > self.shared.memory.core_inbox_bytes() {
-            self.shared.metrics.record_dropped_in(messages.len());
+        if queued_bytes.load(Ordering::Relaxed) > self.context.inbox_bytes {
+            self.context.metrics.record_dropped_in(messages.len());
             return;
         }
         queued_bytes.fetch_add(bytes, Ordering::Relaxed);
-        let from = self.shared.node;
+        let from = self.context.cluster.local.id;
         let work = InboxItem::Peer {
             from,
             messages,

@@ -13,6 +13,7 @@
 //! cores of this node. `heartbeat_replay` keeps a long turn from causing elections.
 
 pub(crate) mod change_notifier;
+mod context;
 mod disk_full;
 mod event_loop;
 mod heartbeat_replay;
@@ -40,10 +41,10 @@ use meridian_core::catalog::feature_level::VersionAnnouncement;
 use meridian_core::ids::{NodeId, ShardId};
 
 use crate::limits::{CORE_REQUESTS_MAX, TURN_BYTES_MAX};
-use crate::node_state::NodeState;
 
+use change_notifier::ChangeNotifier;
+pub(crate) use context::CoreContext;
 pub(crate) use event_loop::{CoreStartError, start};
-pub(crate) use request_memory::RequestMemory;
 pub(crate) use response_queue::{CompletedRequest, ResponseQueue, ResponseTicket};
 
 /// How long peer messages may wait for capacity in a core's inbox before they are dropped.
@@ -147,7 +148,7 @@ pub(crate) struct InboxDepth {
 #[derive(Debug)]
 pub(crate) struct Cores {
     inboxes: Vec<Inbox>,
-    shared: Arc<NodeState>,
+    context: Arc<CoreContext>,
 }
 
 impl Cores {
@@ -156,6 +157,11 @@ impl Cores {
         self.inboxes
             .iter()
             .map(|inbox| inbox.depth.turns.load(Ordering::Relaxed))
+    }
+
+    /// Returns the registry through which watchers are woken when their shards change.
+    pub(crate) fn change_notifier(&self) -> &Arc<ChangeNotifier> {
+        &self.context.change_notifier
     }
 
     /// Returns the number of cores.
@@ -206,13 +212,13 @@ impl Cores {
         let Some(inbox) = self.inboxes.get(index) else {
             return;
         };
-        let submissions = self.shared.request_memory.admit(submissions);
+        let submissions = self.context.request_memory.admit(submissions);
         if submissions.is_empty() {
             return;
         }
         let count = submissions.len();
         let before = inbox.depth.requests.fetch_add(count, Ordering::Relaxed);
-        self.shared.add_in_flight(count);
+        self.context.status.lifecycle.add_in_flight(count);
         let rejected = if before.saturating_add(count) > CORE_REQUESTS_MAX {
             Some((
                 submissions,
@@ -226,7 +232,7 @@ impl Cores {
         };
         if let Some((submissions, error)) = rejected {
             inbox.depth.requests.fetch_sub(count, Ordering::Relaxed);
-            self.shared.remove_in_flight(count);
+            self.context.status.lifecycle.remove_in_flight(count);
             for submission in submissions {
                 // The request was never started, so a failure of the store cannot have affected it.
                 CompletedRequest {
@@ -248,7 +254,7 @@ impl Cores {
         let count = messages.len().max(1);
         let mut by_core: Vec<Vec<PeerMessage>> = Vec::new();
         by_core.resize_with(self.inboxes.len(), Vec::new);
-        let catalog = self.shared.catalog();
+        let catalog = self.context.cluster.catalog();
         for message in messages {
             let (index, message) = core_routing::incoming(message, &catalog, self.inboxes.len());
             if let Some(batch) = by_core.get_mut(index) {
@@ -273,9 +279,9 @@ impl Cores {
         }
         let queued_bytes = &inbox.depth.peer_bytes;
         let mut waited = Duration::ZERO;
-        while queued_bytes.load(Ordering::Relaxed) > self.shared.memory.core_inbox_bytes() {
+        while queued_bytes.load(Ordering::Relaxed) > self.context.inbox_bytes {
             if waited >= PEER_TIMEOUT {
-                self.shared.metrics.record_dropped_in(messages.len());
+                self.context.metrics.record_dropped_in(messages.len());
                 return;
             }
             tokio::time::sleep(PEER_RETRY_INTERVAL).await;

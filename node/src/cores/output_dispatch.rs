@@ -34,7 +34,7 @@ impl CoreThread {
                 .or_default()
                 .push(core_routing::outgoing(message, self.index));
         }
-        if let Some(local) = by_node.remove(&self.shared.node)
+        if let Some(local) = by_node.remove(&self.context.cluster.local.id)
             && let Some(cores) = self.cores.upgrade()
         {
             cores.deliver_local(local);
@@ -86,7 +86,7 @@ impl CoreThread {
             ..
         } = std::mem::take(&mut self.out);
         if let Some(users) = users {
-            self.shared.set_users(users);
+            self.context.cluster.set_users(users);
         }
         if let Some(catalog) = catalog {
             self.catalog = Arc::clone(&catalog);
@@ -101,7 +101,7 @@ impl CoreThread {
         if let Some(routes) = peer_routes {
             self.publish_peer_routes(&routes);
         }
-        self.shared.change_notifier.notify_changed(&changed);
+        self.context.change_notifier.notify_changed(&changed);
         for notice in notices {
             self.handle_notice(notice);
         }
@@ -113,7 +113,7 @@ impl CoreThread {
                 ticket.timer.enter(Phase::Queueing, now);
                 let served_by = responders.get(&id).copied();
                 let served_by = served_by.or_else(|| self.remote_responder(&ticket, &result));
-                let served_by = served_by.filter(|node| *node != self.shared.node);
+                let served_by = served_by.filter(|node| *node != self.context.cluster.local.id);
                 self.complete(
                     &mut to_wake,
                     CompletedRequest {
@@ -192,7 +192,7 @@ impl CoreThread {
         released: ReleasedRead,
         sharding: Sharding,
     ) {
-        let (engine, shared) = (Arc::clone(&self.engine), Arc::clone(&self.shared));
+        let (engine, context) = (Arc::clone(&self.engine), Arc::clone(&self.context));
         let (cores, index) = (Weak::clone(&self.cores), self.index);
         let serve = move || {
             let (mut ticket, result) = match (
@@ -214,7 +214,7 @@ impl CoreThread {
                 (read_result, _) => (ticket, read_result.map(Response::Read)),
             };
             ticket.timer.enter(Phase::Queueing, Instant::now());
-            shared.remove_in_flight(1);
+            context.status.lifecycle.remove_in_flight(1);
             let served_by = None;
             CompletedRequest {
                 ticket,
@@ -263,10 +263,10 @@ impl CoreThread {
         to_wake: &mut Vec<Arc<ResponseQueue>>,
         mut completion: CompletedRequest,
     ) {
-        self.shared
+        self.context
             .request_memory
-            .record_completion(&mut completion, &self.shared.client_buffers);
-        self.shared.remove_in_flight(1);
+            .record_completion(&mut completion, &self.context.client_buffers);
+        self.context.status.lifecycle.remove_in_flight(1);
         let replies = Arc::clone(&completion.ticket.responses);
         if replies.push(completion) {
             to_wake.push(replies);
@@ -292,11 +292,15 @@ impl CoreThread {
         };
         match result {
             Ok(Response::Read(ReadResult::Annotated(annotated))) => {
-                Some(annotated.served_by).filter(|node| *node != self.shared.node)
+                Some(annotated.served_by).filter(|node| *node != self.context.cluster.local.id)
             }
             Ok(Response::Written(_) | Response::Read(_) | Response::Transacted(_)) => view_node
-                .or_else(|| self.shared.leader_of(ticket.keyspace, ticket.shard))
-                .filter(|node| *node != self.shared.node),
+                .or_else(|| {
+                    self.context
+                        .cluster
+                        .leader_of(ticket.keyspace, ticket.shard)
+                })
+                .filter(|node| *node != self.context.cluster.local.id),
             Ok(_) | Err(_) => None,
         }
     }
@@ -310,7 +314,9 @@ impl CoreThread {
                 term,
             } => {
                 tracing::debug!(core, %group, leader = leader.map(|node| node.0), term, "Raft leader changed");
-                self.shared.set_leader(group, leader, term);
+                if self.context.cluster.set_leader(group, leader, term) {
+                    self.context.metrics.resources.elections.inc();
+                }
             }
             OperatorNotice::Wiped => tracing::warn!(
                 core,
@@ -323,7 +329,7 @@ impl CoreThread {
                     difference,
                     "the cluster file differs from the stored cluster metadata; using the stored metadata"
                 );
-                self.shared.record_config_mismatch(difference);
+                self.context.cluster.record_config_mismatch(difference);
             }
             OperatorNotice::AntiEntropyStarted { group } => {
                 tracing::info!(core, %group, "started anti-entropy to catch up with another zone");
@@ -333,7 +339,7 @@ impl CoreThread {
             }
             OperatorNotice::SnapshotInstalled { group, index } => {
                 tracing::info!(core, %group, index, "installed a Raft snapshot");
-                self.shared.change_notifier.notify_changed(&[group]);
+                self.context.change_notifier.notify_changed(&[group]);
             }
             OperatorNotice::Damaged { detail } => {
                 if let Some(suppressed) = self.damage_log.allow() {
@@ -344,11 +350,13 @@ impl CoreThread {
                         "detected damaged or inconsistent data"
                     );
                 }
-                self.shared.metrics.record_damage();
+                self.context.metrics.record_damage();
             }
             OperatorNotice::StoreFailed => self
-                .shared
-                .record_store_failure("a read from the store failed".to_owned()),
+                .context
+                .status
+                .store
+                .record_failure("a read from the store failed".to_owned()),
         }
     }
 }

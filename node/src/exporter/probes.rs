@@ -10,7 +10,8 @@ use axum::extract::State;
 use axum::http::{StatusCode, Uri};
 
 use super::scrape::Scraper;
-use crate::node_state::NodeState;
+use crate::cluster::ClusterState;
+use crate::status::LocalStatus;
 use crate::status::health::NodeFault;
 
 type ProbeResponse = (StatusCode, String);
@@ -24,7 +25,7 @@ fn respond(problem: Option<String>) -> ProbeResponse {
 
 /// Fails only if a restart would help. A lost quorum or a full disk is no reason for one.
 pub(super) fn livez(State(scraper): State<Arc<Scraper>>) -> std::future::Ready<ProbeResponse> {
-    let failure = scraper.calls.shared.store_failure();
+    let failure = scraper.calls.status.store.failure();
     std::future::ready(respond(failure.map(|_| "the store has failed".to_owned())))
 }
 
@@ -32,10 +33,15 @@ pub(super) fn readyz(
     State(scraper): State<Arc<Scraper>>,
     uri: Uri,
 ) -> std::future::Ready<ProbeResponse> {
-    std::future::ready(check_readiness(&scraper.calls.shared, uri.query()))
+    let calls = &scraper.calls;
+    std::future::ready(check_readiness(&calls.cluster, &calls.status, uri.query()))
 }
 
-fn check_readiness(node: &NodeState, query: Option<&str>) -> ProbeResponse {
+fn check_readiness(
+    cluster: &ClusterState,
+    status: &LocalStatus,
+    query: Option<&str>,
+) -> ProbeResponse {
     let query = query.unwrap_or_default();
     let name = query.strip_prefix("keyspace=");
     let name = name.filter(|name| !name.is_empty() && !name.contains('&'));
@@ -43,20 +49,21 @@ fn check_readiness(node: &NodeState, query: Option<&str>) -> ProbeResponse {
         let usage = "use /readyz or /readyz?keyspace=NAME\n";
         return (StatusCode::BAD_REQUEST, usage.to_owned());
     }
-    if let Some(problem) = node_problem(node) {
+    if let Some(problem) = node_problem(status) {
         return respond(Some(problem.to_owned()));
     }
     let Some(name) = name else {
         return respond(None);
     };
-    match node.catalog().keyspace_named(name) {
-        Some(keyspace) => respond(node.health().keyspace_problem(keyspace.id)),
+    match cluster.catalog().keyspace_named(name) {
+        Some(keyspace) => respond(status.health().keyspace_problem(keyspace.id)),
         None => (StatusCode::NOT_FOUND, "no such keyspace\n".to_owned()),
     }
 }
 
 /// A node that is catching up serves through its peers, but a rollout must wait for it.
-fn node_problem(node: &NodeState) -> Option<&'static str> {
-    let catching_up = || (!node.is_caught_up()).then_some("the node's replicas are catching up");
-    node.fault().map(NodeFault::describe).or_else(catching_up)
+fn node_problem(status: &LocalStatus) -> Option<&'static str> {
+    let catching_up =
+        || (!status.lifecycle.is_caught_up()).then_some("the node's replicas are catching up");
+    status.fault().map(NodeFault::describe).or_else(catching_up)
 }

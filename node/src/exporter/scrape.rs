@@ -15,10 +15,13 @@ use meridian_storage::Engine;
 use prometheus_client::encoding::text::encode;
 
 use crate::access::AccessLayer;
+use crate::connections::tls::NodeTls;
 use crate::core_client::CoreClient;
+use crate::memory::{ClientBuffers, MemoryBudget};
 use crate::metrics::{
     ClockLabels, ConnectionCount, CoreLabel, KeyspaceLabel, PeerLabels, ReplicationLabels,
 };
+use crate::reports::catch_up_progress::CatchUpReports;
 use crate::reports::{mirror_ages, peer_status, sizes};
 use crate::status::health::Rejected;
 
@@ -28,6 +31,14 @@ const CORE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Collects and encodes the metrics for each scrape.
 pub(crate) struct Scraper {
     pub(crate) calls: Arc<CoreClient>,
+    /// The node's certificate.
+    pub(crate) tls: Arc<NodeTls>,
+    /// The node's memory limit.
+    pub(crate) memory: MemoryBudget,
+    /// The memory budget that the buffers of all clients share.
+    pub(crate) client_buffers: Arc<ClientBuffers>,
+    /// The progress of the catch-ups from the groups that this node leads.
+    pub(crate) catch_ups: CatchUpReports,
     pub(crate) engine: Arc<dyn Engine>,
     pub(crate) access: AccessLayer,
     pub(crate) connections: ConnectionCount,
@@ -36,7 +47,7 @@ pub(crate) struct Scraper {
 impl Scraper {
     /// Updates the gauges and returns all metrics in the OpenMetrics text format.
     pub(crate) async fn render(&self) -> Result<String, std::fmt::Error> {
-        let mut last_response = self.calls.shared.metrics.last_core_response.lock().await;
+        let mut last_response = self.calls.metrics.last_core_response.lock().await;
         if self.update_from_cores().await.is_some() {
             *last_response = Instant::now();
         }
@@ -47,39 +58,38 @@ impl Scraper {
         } else {
             staleness
         };
-        self.calls.shared.metrics.core_staleness.set(staleness);
+        self.calls.metrics.core_staleness.set(staleness);
         self.update_node();
         self.update_resources();
         self.update_dead_nodes();
         self.update_keyspaces();
         self.calls
-            .shared
             .metrics
             .scrub
-            .update(&self.calls.shared.scrub_status());
+            .update(&self.calls.status.scrub_status());
         self.update_queues();
         self.update_clocks();
         self.update_reachability();
-        let shared = &self.calls.shared;
-        let expiry = shared.tls.expiry_ms().unwrap_or_default() / 1000;
-        shared.metrics.cert_expiry.set(to_i64(expiry));
+        let metrics = &self.calls.metrics;
+        let expiry = self.tls.expiry_ms().unwrap_or_default() / 1000;
+        metrics.cert_expiry.set(to_i64(expiry));
         let mut text = String::new();
-        encode(&mut text, &self.calls.shared.metrics.registry)?;
+        encode(&mut text, &metrics.registry)?;
         Ok(text)
     }
 
     fn update_resources(&self) {
-        let shared = &self.calls.shared;
-        let resources = &shared.metrics.resources;
+        let calls = &self.calls;
+        let resources = &calls.metrics.resources;
         resources.update(
             &self.connections,
-            &shared.client_buffers,
-            shared.memory.limit_bytes(),
+            &self.client_buffers,
+            self.memory.limit_bytes(),
         );
 
-        let catalog = shared.catalog();
+        let catalog = calls.cluster.catalog();
         resources.round_trip.clear();
-        for (zone, time) in shared.round_trips.current() {
+        for (zone, time) in calls.cluster.round_trips.current() {
             if let Some(name) = catalog.zones.get(&zone) {
                 resources
                     .round_trip
@@ -89,7 +99,7 @@ impl Scraper {
         }
 
         resources.rate_limited.clear();
-        for (user, count) in shared.usage.rate_limits.limited_requests() {
+        for (user, count) in calls.usage.rate_limits.limited_requests() {
             resources
                 .rate_limited
                 .get_or_create(&[("user", user)])
@@ -104,25 +114,25 @@ impl Scraper {
 
     /// Updates the sizes of the shards that this node leads, so that only one node reports each group.
     async fn update_sizes(&self, groups: &[GroupStatus]) {
-        let (shared, catalog) = (&self.calls.shared, self.calls.shared.catalog());
+        let (calls, catalog) = (&self.calls, self.calls.cluster.catalog());
         let mut led = sizes::of_groups(&self.calls, groups, true).await;
         led.retain(|replica| replica.is_leader);
 
         let totals: Vec<_> = catalog
             .open_keyspaces()
-            .map(|keyspace| sizes::total(&catalog, keyspace, shared.zone, &led))
+            .map(|keyspace| sizes::total(&catalog, keyspace, calls.cluster.local.zone, &led))
             .collect();
-        let ratios = shared.usage.sizes.borrow().quota_ratios(&catalog);
-        shared.metrics.keyspaces.set_sizes(&totals, ratios);
+        let ratios = calls.usage.sizes.borrow().quota_ratios(&catalog);
+        calls.metrics.keyspaces.set_sizes(&totals, ratios);
     }
 
     fn update_dead_nodes(&self) {
-        let shared = &self.calls.shared;
-        let catalog = shared.catalog();
+        let calls = &self.calls;
+        let catalog = calls.cluster.catalog();
         let dead = &catalog.failures.dead;
         let progress = dead.iter().map(|node| catalog.replacement_progress(*node));
         let blocked = progress.map(|node| node.without_spare + node.without_quorum);
-        let metrics = &shared.metrics;
+        let metrics = &calls.metrics;
         metrics.dead_nodes.set(usize_to_i64(dead.len()));
         metrics
             .unreplaceable_replicas
@@ -130,8 +140,8 @@ impl Scraper {
     }
 
     fn update_keyspaces(&self) {
-        let shared = &self.calls.shared;
-        let (catalog, shards) = (shared.catalog(), &shared.metrics.keyspace_shards);
+        let calls = &self.calls;
+        let (catalog, shards) = (calls.cluster.catalog(), &calls.metrics.keyspace_shards);
         shards.clear();
         let keyspaces = catalog.keyspaces.values();
         for keyspace in keyspaces.filter(|keyspace| keyspace.is_open()) {
@@ -148,11 +158,9 @@ impl Scraper {
         let groups = self.calls.group_statuses(CORE_TIMEOUT).await?;
         let health = self.calls.replica_health(CORE_TIMEOUT).await?;
         let missing = health.missing.values().copied().sum();
-        let metrics = &self.calls.shared.metrics;
+        let metrics = &self.calls.metrics;
         metrics.replicas_missing.set(usize_to_i64(missing));
-        metrics
-            .catch_up
-            .update(&groups, &self.calls.shared.catch_ups.borrow());
+        metrics.catch_up.update(&groups, &self.catch_ups.borrow());
         self.update_groups(&groups);
         self.update_lag(&groups).await;
         self.update_sizes(&groups).await;
@@ -164,7 +172,7 @@ impl Scraper {
     }
 
     fn update_groups(&self, groups: &[GroupStatus]) {
-        let metrics = &self.calls.shared.metrics;
+        let metrics = &self.calls.metrics;
         let sum = |field: fn(&GroupStatus) -> u64| {
             to_i64(groups.iter().map(field).fold(0, u64::saturating_add))
         };
@@ -191,8 +199,8 @@ impl Scraper {
     }
 
     fn update_node(&self) {
-        let metrics = &self.calls.shared.metrics;
-        let health = self.calls.shared.health();
+        let metrics = &self.calls.metrics;
+        let health = self.calls.status.health();
         let unwritable = health
             .rejections
             .iter()
@@ -203,7 +211,7 @@ impl Scraper {
             .set(usize_to_i64(unwritable.sum()));
         metrics
             .disk_state
-            .set(match self.calls.shared.disk_condition() {
+            .set(match self.calls.status.disk_space.condition() {
                 NodeCondition::Healthy
                 | NodeCondition::DiskTight
                 | NodeCondition::Stopping
@@ -212,13 +220,13 @@ impl Scraper {
                 NodeCondition::DiskLow => 1,
                 NodeCondition::DiskFull => 2,
             });
-        let latency = &self.calls.shared.disk_latency;
+        let latency = &self.calls.status.disk_latency;
         metrics.disk_slow.set(if latency.is_stalled() {
             2
         } else {
             latency.is_slow().into()
         });
-        let damaged = self.calls.shared.damaged_records();
+        let damaged = self.calls.status.store.damaged_records();
         metrics.damaged_records.set(usize_to_i64(damaged));
         match self.engine.size_bytes() {
             Ok(bytes) => {
@@ -242,8 +250,8 @@ impl Scraper {
         for (keyspace, lag) in lags {
             sums.entry((keyspace, lag.to)).or_default().add(lag);
         }
-        let metrics = &self.calls.shared.metrics;
-        let catalog = self.calls.shared.catalog();
+        let metrics = &self.calls.metrics;
+        let catalog = self.calls.cluster.catalog();
         metrics.lag_seconds.clear();
         metrics.lag_entries.clear();
         metrics.lag_unknown.clear();
@@ -274,8 +282,8 @@ impl Scraper {
     /// Updates the age and transfer size of the mirrors of each `snapshot` keyspace whose first
     /// shard this node leads.
     async fn update_mirrors(&self, groups: &[GroupStatus]) {
-        let catalog = self.calls.shared.catalog();
-        let metrics = &self.calls.shared.metrics;
+        let catalog = self.calls.cluster.catalog();
+        let metrics = &self.calls.metrics;
         metrics.mirror_age_seconds.clear();
         metrics.mirror_bytes.clear();
         let mirrored = catalog.open_keyspaces().filter(|keyspace| {
@@ -310,9 +318,9 @@ impl Scraper {
 
     /// Updates the staleness of the mirrors that this node serves.
     async fn update_stale_mirrors(&self) {
-        let catalog = self.calls.shared.catalog();
+        let catalog = self.calls.cluster.catalog();
         let mirrors = mirror_ages::measure(&self.calls, &catalog, CORE_TIMEOUT).await;
-        let metric = &self.calls.shared.metrics.mirror_stale_seconds;
+        let metric = &self.calls.metrics.mirror_stale_seconds;
         metric.clear();
         for mirror in mirrors {
             let keyspace = mirror.keyspace.name.clone();
@@ -324,7 +332,7 @@ impl Scraper {
     }
 
     fn update_links(&self) {
-        let metrics = &self.calls.shared.metrics.links;
+        let metrics = &self.calls.metrics.links;
         metrics.clear_load();
         for (zone, load) in self.calls.links.load_by_zone() {
             metrics.set_load(zone, load.queue_delay_ms, load.is_saturated);
@@ -333,9 +341,9 @@ impl Scraper {
 
     /// Updates the backup age of the keyspaces that have been backed up at least once.
     fn update_backups(&self, groups: &[GroupStatus]) {
-        let shared = &self.calls.shared;
-        let (catalog, now_ms) = (shared.catalog(), shared.clock.now().wall_ms);
-        let ages = &shared.metrics.backup_age_seconds;
+        let calls = &self.calls;
+        let (catalog, now_ms) = (calls.cluster.catalog(), calls.cluster.clock.now().wall_ms);
+        let ages = &calls.metrics.backup_age_seconds;
         ages.clear();
         let first = groups
             .iter()
@@ -354,11 +362,11 @@ impl Scraper {
     }
 
     fn update_clocks(&self) {
-        let shared = &self.calls.shared;
-        let ahead = &shared.metrics.clock_ahead_seconds;
+        let calls = &self.calls;
+        let ahead = &calls.metrics.clock_ahead_seconds;
         ahead.clear();
-        for (node, ahead_ms) in shared.clock.ahead_ms() {
-            let Some(identity) = shared.served_by_node(node) else {
+        for (node, ahead_ms) in calls.cluster.clock.ahead_ms() {
+            let Some(identity) = calls.cluster.served_by_node(node) else {
                 continue;
             };
             let seconds = Duration::from_millis(ahead_ms.unsigned_abs()).as_secs_f64();
@@ -374,10 +382,10 @@ impl Scraper {
     }
 
     fn update_reachability(&self) {
-        let shared = &self.calls.shared;
-        let gauges = &shared.metrics.unreachable_seconds;
+        let calls = &self.calls;
+        let gauges = &calls.metrics.unreachable_seconds;
         gauges.clear();
-        for peer in peer_status::peer_statuses(&self.calls, &shared.catalog()) {
+        for peer in peer_status::peer_statuses(&self.calls, &calls.cluster.catalog()) {
             let labels = PeerLabels {
                 of_node: peer.node,
                 of_zone: peer.zone,
@@ -390,7 +398,7 @@ impl Scraper {
     }
 
     fn update_queues(&self) {
-        let metrics = &self.calls.shared.metrics;
+        let metrics = &self.calls.metrics;
         for (core, (requests, bytes)) in self.calls.cores.depths().into_iter().enumerate() {
             let core = CoreLabel {
                 core: core.to_string(),
@@ -406,7 +414,7 @@ impl Scraper {
         }
         metrics
             .in_flight
-            .set(usize_to_i64(self.calls.shared.in_flight()));
+            .set(usize_to_i64(self.calls.status.lifecycle.in_flight()));
         metrics
             .link_messages
             .set(usize_to_i64(self.calls.links.queued_messages()));

@@ -12,7 +12,7 @@ use tonic::Status;
 use super::Links;
 use super::connect::connect;
 use super::peer_address::PeerAddress;
-use crate::node_state::NodeState;
+use crate::cluster::ClusterState;
 
 /// How long a node waits to receive a change to users and roles. This allows for several round
 /// trips between distant zones, and an election.
@@ -24,11 +24,11 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Waits for up to `APPLY_TIMEOUT` until this node has applied revision `target` of the cluster's
 /// users and roles, and returns the revision that it then has.
-pub(crate) async fn await_users_revision(shared: &NodeState, target: u64) -> u64 {
-    let mut rules = shared.watch_access_rules();
+pub(crate) async fn await_users_revision(cluster: &ClusterState, target: u64) -> u64 {
+    let mut rules = cluster.watch_access_rules();
     let reached = rules.wait_for(|rules| rules.users.revision >= target);
     drop(timeout(APPLY_TIMEOUT, reached).await);
-    shared.watch_access_rules().borrow().users.revision
+    cluster.watch_access_rules().borrow().users.revision
 }
 
 impl Links {
@@ -40,7 +40,7 @@ impl Links {
         time_limit: Duration,
     ) -> Vec<String> {
         let time_limit = time_limit.min(RESPONSE_TIMEOUT);
-        let catalog = self.shared.catalog();
+        let catalog = self.context.cluster.catalog();
         let joined = catalog
             .nodes
             .iter()
@@ -51,7 +51,7 @@ impl Links {
                     self.fetch_users_revision(&address, revision, time_limit)
                         .await
                 }
-                None => await_users_revision(&self.shared, revision).await,
+                None => await_users_revision(&self.context.cluster, revision).await,
             };
             (applied < revision).then(|| node.name.clone())
         });
@@ -65,7 +65,7 @@ impl Links {
         time_limit: Duration,
     ) -> u64 {
         let call = async {
-            let channel = connect(address, &self.shared.tls).await?;
+            let channel = connect(address, &self.context.tls).await?;
             let response = PeerClient::new(channel)
                 .users(UsersRequest { revision })
                 .await?;

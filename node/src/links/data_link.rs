@@ -12,7 +12,6 @@ use bytes::Bytes;
 use meridian_causal::ZoneId;
 use meridian_core::api::peer_message::PeerMessage;
 use meridian_core::api::traffic_class::TrafficClass;
-use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_proto::peer::v1::frame::Frame as Body;
 use meridian_proto::peer::v1::peer_client::PeerClient;
 use meridian_proto::peer::v1::{Batch, Delivered, Frame, Handshake};
@@ -29,33 +28,16 @@ use super::connect::{
 };
 use super::delay_queue::DelayQueue;
 use super::delivery_tracker::DeliveryTracker;
-use super::fault_injection::{FaultInjector, FaultRule, apply_faults, new_rng};
-use super::framing;
-use super::pacing::Pacer;
+use super::fault_injection::{FaultRule, apply_faults, new_rng};
 use super::peer_address::PeerAddress;
 use super::send_queue::SendQueue;
+use super::{LinkContext, framing};
 use crate::convert::peer;
 use crate::limits::{DATA_FRAME_BYTES_MAX, LINK_MESSAGE_BYTES_MAX};
-use crate::node_state::NodeState;
 use crate::support::log_limiter::LogLimiter;
 
 /// Interval between connection attempts, and between checks of the feature level.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
-
-/// The state that all outgoing links of a node share.
-#[derive(Clone, Debug)]
-pub(super) struct LinkContext {
-    pub(super) node: Arc<NodeState>,
-    pub(super) faults: Arc<FaultInjector>,
-    pub(super) pacer: Arc<Pacer>,
-}
-
-impl LinkContext {
-    /// Whether every node accepts data links.
-    pub(super) fn has_data_links(&self) -> bool {
-        self.node.catalog().level >= FeatureLevel::WAN
-    }
-}
 
 /// The queue and the connection for one traffic class to one peer.
 #[derive(Debug)]
@@ -74,7 +56,7 @@ impl DataLink {
         Arc::new(Self {
             class,
             zone,
-            queue: SendQueue::new(context.node.memory.link_queue_bytes()),
+            queue: SendQueue::new(context.queue_bytes),
             tracker: Mutex::default(),
             context: context.clone(),
             log_limiter: LogLimiter::default(),
@@ -116,7 +98,9 @@ impl DataLink {
     }
 
     fn fault_rule(&self) -> FaultRule {
-        self.context.faults.rule(self.context.node.zone, self.zone)
+        self.context
+            .faults
+            .rule(self.context.cluster.local.zone, self.zone)
     }
 
     fn injected_delay_ms(&self) -> u64 {
@@ -131,7 +115,7 @@ impl DataLink {
         loop {
             self.tracker().reset_connection();
             let Err(status) = self.connect_and_send(&address, handshake.clone()).await;
-            self.context.node.metrics.record_dropped_out(self.clear());
+            self.context.metrics.record_dropped_out(self.clear());
             // If the peer is down, the main link reports that and aborts this task meanwhile.
             sleep(RETRY_INTERVAL).await;
             if let Some(suppressed) = self.log_limiter.allow() {
@@ -146,7 +130,7 @@ impl DataLink {
         address: &PeerAddress,
         handshake: Handshake,
     ) -> Result<Infallible, Status> {
-        let mut client = PeerClient::new(connect_data_link(address, &self.context.node.tls).await?);
+        let mut client = PeerClient::new(connect_data_link(address, &self.context.tls).await?);
         let (frames, outgoing) = mpsc::channel(FRAME_BUFFER_LEN);
         send(&frames, Body::Handshake(handshake)).await?;
         let link = timeout(
@@ -167,7 +151,7 @@ impl DataLink {
         address: &PeerAddress,
     ) -> Result<Infallible, Status> {
         while let Some(Delivered { through }) = reports.message().await? {
-            let (now_ns, mut tracker) = (self.context.node.clock.mono_ns(), self.tracker());
+            let (now_ns, mut tracker) = (self.context.cluster.clock.mono_ns(), self.tracker());
             let was_saturated = tracker.is_saturated(now_ns);
             tracker.record_delivered(now_ns, through, self.injected_delay_ms());
             let is_saturated = tracker.is_saturated(now_ns);
@@ -226,7 +210,7 @@ impl DataLink {
         let (mut batches, dropped) = framing::split_batch(batch, LINK_MESSAGE_BYTES_MAX);
         if dropped > 0 {
             batches.push(Batch::default());
-            self.context.node.metrics.record_dropped_out(dropped);
+            self.context.metrics.record_dropped_out(dropped);
             framing::log_oversized(&self.log_limiter, &address.name, LINK_MESSAGE_BYTES_MAX);
         }
         batches
@@ -243,15 +227,20 @@ impl DataLink {
         mut batch: Bytes,
         through: u64,
     ) -> Result<(), Status> {
-        let LinkContext { node, pacer, .. } = &self.context;
-        let sent_bytes = node
-            .metrics
-            .links
-            .sent_bytes(&address.zone_name, self.class);
+        let LinkContext {
+            cluster,
+            metrics,
+            pacer,
+            ..
+        } = &self.context;
+        let sent_bytes = metrics.links.sent_bytes(&address.zone_name, self.class);
         loop {
             let chunk = encoder.next_chunk(&mut batch, through)?;
             let bytes = chunk.data.len();
-            let cap = node.catalog().wan.bandwidth_cap(node.zone, self.zone);
+            let cap = cluster
+                .catalog()
+                .wan
+                .bandwidth_cap(cluster.local.zone, self.zone);
             if let Some(bits_per_s) = cap.filter(|_| self.class == TrafficClass::Bulk) {
                 pacer.await_cap(self.zone, bytes, bits_per_s).await;
             }

@@ -7,7 +7,8 @@ use meridian_core::api::peer_message::PeerMessage;
 use meridian_core::api::traffic_class::{TrafficClass, TrafficClassifier};
 use parking_lot::Mutex;
 
-use super::data_link::{DataLink, LinkContext};
+use super::LinkContext;
+use super::data_link::DataLink;
 
 /// Time for which a peer's report of its bulk delay is valid. A connected peer reports every second.
 const REPORT_VALID_NS: u64 = 1_500_000_000;
@@ -47,7 +48,7 @@ impl PeerDataLinks {
         }
         let mut classifier = self.classifier.lock();
         let (now_ns, large_since_ns) = (
-            self.context.node.clock.mono_ns(),
+            self.context.cluster.clock.mono_ns(),
             self.large.tracker().oldest_ns(),
         );
         let (mut urgent, mut large, mut bulk) = (Vec::new(), Vec::new(), Vec::new());
@@ -62,7 +63,7 @@ impl PeerDataLinks {
         }
         let dropped = self.large.push(now_ns, large) + self.bulk.push(now_ns, bulk);
         if dropped > 0 {
-            self.context.node.metrics.record_dropped_out(dropped);
+            self.context.metrics.record_dropped_out(dropped);
         }
         urgent
     }

@@ -9,13 +9,13 @@ use meridian_proto::peer::v1::{self as wire, Batch};
 use tokio::sync::{Mutex, MutexGuard, Notify};
 use tokio::time::sleep;
 
+use super::LinkContext;
 use super::framed_writer::FramedWriter;
 use super::peer_address::PeerAddress;
 use super::send_queue::SendQueue;
 use crate::connections::framed::Ticket;
 use crate::convert::peer;
 use crate::limits::DIRECT_WRITE_BYTES_MAX;
-use crate::node_state::NodeState;
 
 /// Interval at which a link checks whether the feature level allows a framed connection.
 const LEVEL_POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -35,16 +35,19 @@ pub(super) struct FramedSender {
 impl FramedSender {
     /// Returns a framed connection as soon as one is possible, which is never for a peer in another
     /// zone. A proxy that forwards only HTTP/2 prevents it too.
-    pub(super) async fn connect(node: &NodeState, address: &PeerAddress) -> (Ticket, FramedWriter) {
-        if address.zone != node.zone {
+    pub(super) async fn connect(
+        context: &LinkContext,
+        address: &PeerAddress,
+    ) -> (Ticket, FramedWriter) {
+        if address.zone != context.cluster.local.zone {
             return std::future::pending().await;
         }
-        while node.catalog().level < FeatureLevel::FRAMED_LINKS {
+        while context.cluster.catalog().level < FeatureLevel::FRAMED_LINKS {
             sleep(LEVEL_POLL_INTERVAL).await;
         }
         let mut backoff = BACKOFF_MIN;
         loop {
-            match FramedWriter::connect(address, &node.tls).await {
+            match FramedWriter::connect(address, &context.tls).await {
                 Ok(connected) => return connected,
                 Err(error) => {
                     tracing::info!(node = address.name, %error, "no framed connection to peer; the link continues over gRPC");

@@ -17,6 +17,7 @@
 pub(crate) mod acl_propagation;
 pub(crate) mod chunks;
 mod connect;
+mod context;
 mod data_link;
 mod data_links;
 mod delay_queue;
@@ -52,15 +53,13 @@ use parking_lot::{Mutex, RwLock};
 use tonic::Code;
 use tonic::transport::Channel;
 
-use crate::node_state::NodeState;
-use data_link::LinkContext;
 use fault_injection::FaultInjector;
 use outgoing::OutgoingLink;
-use pacing::Pacer;
 use peer_address::PeerAddress;
 use peer_versions::PeerVersions;
 
 pub(crate) use connect::connect_to;
+pub(crate) use context::LinkContext;
 pub(crate) use peer_rpc::{CallFailure, PeerRpcClient, RedisHandler};
 pub(crate) use peer_status::{PeerStatusSample, StatusProvider};
 pub(crate) use proxy_channels::ProxyChannels;
@@ -75,10 +74,8 @@ pub(crate) struct LinkLoad {
 /// This node's links (message streams) to all other nodes of the cluster.
 #[derive(Debug)]
 pub(crate) struct Links {
-    pub(crate) faults: Arc<FaultInjector>,
     pub(crate) peer_versions: PeerVersions,
-    shared: Arc<NodeState>,
-    pacer: Arc<Pacer>,
+    context: LinkContext,
     /// Peer addresses from the cluster file, the configuration file that lists the cluster's nodes.
     file_addrs: BTreeMap<NodeId, String>,
     outgoing: RwLock<BTreeMap<NodeId, Arc<OutgoingLink>>>,
@@ -90,12 +87,10 @@ pub(crate) struct Links {
 impl Links {
     /// Starts links to the nodes that the cluster configuration file lists. Must be called within
     /// the Tokio runtime.
-    pub(crate) fn start(seed: &ClusterSeed, shared: &Arc<NodeState>) -> Arc<Self> {
+    pub(crate) fn start(seed: &ClusterSeed, context: LinkContext) -> Arc<Self> {
         let links = Arc::new(Self {
-            faults: Arc::new(FaultInjector::default()),
             peer_versions: PeerVersions::default(),
-            shared: Arc::clone(shared),
-            pacer: Arc::default(),
+            context,
             file_addrs: seed
                 .nodes
                 .iter()
@@ -123,6 +118,16 @@ impl Links {
             );
         }
         links
+    }
+
+    /// Returns the faults that are injected into the traffic between zones.
+    pub(crate) fn faults(&self) -> &FaultInjector {
+        &self.context.faults
+    }
+
+    /// Returns the problem with the certificate of the peer `name`, or an empty string.
+    pub(crate) fn peer_cert_problem(&self, name: &str) -> &'static str {
+        self.context.tls.peer_cert_problem(name)
     }
 
     /// Updates the links to match `catalog`: adds new nodes, updates changed addresses and closes
@@ -164,7 +169,8 @@ impl Links {
         handshake: &Handshake,
         zone: Option<ZoneId>,
     ) -> Option<PeerAddress> {
-        let is_joining = self.shared.joins && self.shared.catalog().revision == 0;
+        let is_joining =
+            self.context.cluster.local.joins && self.context.cluster.catalog().revision == 0;
         Some(PeerAddress {
             name: handshake.name.clone(),
             zone: zone.filter(|_| is_joining && !handshake.peer_addr.is_empty())?,
@@ -186,7 +192,7 @@ impl Links {
     }
 
     fn upsert_peer(&self, node: NodeId, address: PeerAddress) {
-        if node == self.shared.node {
+        if node == self.context.cluster.local.id {
             return;
         }
         let mut outgoing = self.outgoing.write();
@@ -194,12 +200,7 @@ impl Links {
             link.set_address(address);
             return;
         }
-        let context = LinkContext {
-            node: Arc::clone(&self.shared),
-            faults: Arc::clone(&self.faults),
-            pacer: Arc::clone(&self.pacer),
-        };
-        let link = OutgoingLink::new(node, address, &context);
+        let link = OutgoingLink::new(node, address, &self.context);
         self.runtime.spawn(Arc::clone(&link).run());
         outgoing.insert(node, link);
     }
@@ -209,7 +210,7 @@ impl Links {
         let outgoing = self.outgoing.read();
         match outgoing.get(&node) {
             Some(link) => link.send(messages),
-            None => self.shared.metrics.record_dropped_out(messages.len()),
+            None => self.context.metrics.record_dropped_out(messages.len()),
         }
     }
 
@@ -218,7 +219,7 @@ impl Links {
         let outgoing = self.outgoing.read();
         for link in outgoing.values() {
             if !link.is_connected() || !link.published.push(message.clone()) {
-                self.shared.metrics.record_dropped_out(1);
+                self.context.metrics.record_dropped_out(1);
             }
         }
     }
@@ -244,7 +245,8 @@ impl Links {
         let outgoing = self.outgoing.read();
         let mut rejections = outgoing.values().filter_map(|link| link.rejection());
         let is_reported = rejections.any(|(code, _)| code == Code::NotFound);
-        let is_other_zone = |link: &&Arc<OutgoingLink>| link.address().zone != self.shared.zone;
+        let is_other_zone =
+            |link: &&Arc<OutgoingLink>| link.address().zone != self.context.cluster.local.zone;
         let is_only_zone = !outgoing.values().any(|link| is_other_zone(&link));
         let mut relevant_links = outgoing
             .values()
@@ -286,17 +288,17 @@ impl Links {
 
     /// Records the queueing that a peer reports in a batch on its main link.
     pub(crate) fn record_peer_load(&self, peer: NodeId, batch: &Batch) {
-        self.pacer.record_peer(peer, &batch.capped_zones);
+        self.context.pacer.record_peer(peer, &batch.capped_zones);
         let outgoing = self.outgoing.read();
         if let Some(data) = outgoing.get(&peer).and_then(|link| link.data.as_ref()) {
-            data.record_inbound_delay(self.shared.clock.mono_ns(), batch.bulk_delay_ms);
+            data.record_inbound_delay(self.context.cluster.clock.mono_ns(), batch.bulk_delay_ms);
         }
     }
 
     /// Returns the round trips and the delays of bulk traffic, by which the cores extend their timeouts.
     pub(crate) fn delays(&self) -> LinkDelays {
         let outgoing = self.outgoing.read();
-        let (mut delays, now_ns) = (LinkDelays::default(), self.shared.clock.mono_ns());
+        let (mut delays, now_ns) = (LinkDelays::default(), self.context.cluster.clock.mono_ns());
         for data in outgoing
             .values()
             .filter(|link| link.is_connected())
@@ -308,7 +310,7 @@ impl Links {
                 data.inbound_delay_ms(now_ns),
             );
         }
-        for (zone, round_trip) in self.shared.round_trips.last_known() {
+        for (zone, round_trip) in self.context.cluster.round_trips.last_known() {
             delays.set_round_trip(zone, round_trip.as_millis().saturating_as());
         }
         delays
@@ -319,7 +321,7 @@ impl Links {
         let outgoing = self.outgoing.read();
         let (mut loads, now_ns) = (
             BTreeMap::<String, LinkLoad>::new(),
-            self.shared.clock.mono_ns(),
+            self.context.cluster.clock.mono_ns(),
         );
         for link in outgoing.values().filter(|link| link.is_connected()) {
             for data in link.data_links() {

@@ -28,22 +28,20 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status, Streaming};
 
 use super::connect::{CONNECT_TIMEOUT, FRAME_BUFFER_LEN, connect, handshake_timeout, send};
-use super::data_link::{DataLink, LinkContext};
+use super::data_link::DataLink;
 use super::data_links::PeerDataLinks;
 use super::delay_queue::DelayQueue;
-use super::fault_injection::{FaultInjector, FaultRule, apply_faults, new_rng};
+use super::fault_injection::{FaultRule, apply_faults, new_rng};
 use super::framed_sender::FramedSender;
 use super::framed_writer::FramedWriter;
-use super::framing;
 use super::handshake::{PROTOCOL, grant_setting_to_wire};
-use super::pacing::Pacer;
 use super::peer_address::PeerAddress;
 use super::reconnect_policy::ReconnectPolicy;
 use super::send_queue::SendQueue;
+use super::{LinkContext, framing};
 use crate::cluster::clock::PeerClockReport;
 use crate::convert::{clocks, peer};
 use crate::limits::{FRAME_BYTES_MAX, LINK_MESSAGE_BYTES_DEFAULT, LINK_MESSAGE_BYTES_MAX};
-use crate::node_state::NodeState;
 use crate::redis_state::pubsub::PubSubMailbox;
 use crate::support::log_limiter::LogLimiter;
 
@@ -66,7 +64,6 @@ pub(super) struct OutgoingLink {
     queue: SendQueue,
     /// The data links, if the peer is in another zone.
     pub(super) data: Option<PeerDataLinks>,
-    pacer: Arc<Pacer>,
     /// Pub/sub messages that are waiting to be sent. They are queued separately, so that a flood of
     /// them cannot displace Raft and replication messages.
     pub(super) published: PubSubMailbox,
@@ -77,32 +74,25 @@ pub(super) struct OutgoingLink {
     peer_seen: Notify,
     /// The peer's status code and message, if it rejected the last connection attempt.
     rejection: Mutex<Option<(Code, String)>>,
-    shared: Arc<NodeState>,
-    faults: Arc<FaultInjector>,
+    context: LinkContext,
     log_limiter: LogLimiter,
 }
 
 impl OutgoingLink {
     pub(super) fn new(node: NodeId, address: PeerAddress, context: &LinkContext) -> Arc<Self> {
-        let LinkContext {
-            node: shared,
-            faults,
-            pacer,
-        } = context;
         Arc::new(Self {
             node,
-            data: (address.zone != shared.zone).then(|| PeerDataLinks::new(address.zone, context)),
-            pacer: Arc::clone(pacer),
+            data: (address.zone != context.cluster.local.zone)
+                .then(|| PeerDataLinks::new(address.zone, context)),
             address: Mutex::new(address),
-            queue: SendQueue::new(shared.memory.link_queue_bytes()),
+            queue: SendQueue::new(context.queue_bytes),
             published: PubSubMailbox::default(),
             framed: FramedSender::default(),
             connected: AtomicBool::new(false),
             closed: AtomicBool::new(false),
             peer_seen: Notify::new(),
             rejection: Mutex::default(),
-            shared: Arc::clone(shared),
-            faults: Arc::clone(faults),
+            context: context.clone(),
             log_limiter: LogLimiter::default(),
         })
     }
@@ -121,7 +111,7 @@ impl OutgoingLink {
         };
         let dropped = self.queue.push(messages);
         if dropped > 0 {
-            self.shared.metrics.record_dropped_out(dropped);
+            self.context.metrics.record_dropped_out(dropped);
         }
     }
 
@@ -153,7 +143,7 @@ impl OutgoingLink {
         self.data.as_ref().map_or(0, |data| {
             data.bulk
                 .tracker()
-                .oldest_age_ms(self.shared.clock.mono_ns())
+                .oldest_age_ms(self.context.cluster.clock.mono_ns())
         })
     }
 
@@ -228,7 +218,7 @@ impl OutgoingLink {
             self.drop_queued();
             tokio::time::sleep(BLOCKED_POLL_INTERVAL).await;
         }
-        let channel = connect(address, &self.shared.tls).await?;
+        let channel = connect(address, &self.context.tls).await?;
         let mut client = PeerClient::new(channel).max_encoding_message_size(LINK_MESSAGE_BYTES_MAX);
         let (frames, outgoing) = mpsc::channel(FRAME_BUFFER_LEN);
         send(&frames, Body::Handshake(self.handshake())).await?;
@@ -242,7 +232,7 @@ impl OutgoingLink {
             cluster: clocks::from_wire(welcome.wall_ms, welcome.clocks),
             stamp_ms: welcome.stamp_ms,
         };
-        self.shared.clock.receive_report(self.node, report);
+        self.context.cluster.clock.receive_report(self.node, report);
         self.connected.store(true, Ordering::Relaxed);
         tracing::info!(
             node = address.name,
@@ -254,7 +244,7 @@ impl OutgoingLink {
             limit,
             zone: address.zone,
             sent_bytes: self.data.is_some().then(|| {
-                self.shared
+                self.context
                     .metrics
                     .links
                     .sent_bytes(&address.zone_name, TrafficClass::Urgent)
@@ -272,7 +262,7 @@ impl OutgoingLink {
         let dropped = self.queue.clear()
             + self.published.clear()
             + self.data_links().map(|link| link.clear()).sum::<usize>();
-        self.shared.metrics.record_dropped_out(dropped);
+        self.context.metrics.record_dropped_out(dropped);
     }
 
     async fn wait_for_messages(&self) {
@@ -301,20 +291,20 @@ impl OutgoingLink {
         let PeerClockReport {
             cluster: clocks,
             stamp_ms,
-        } = self.shared.clock.report();
+        } = self.context.cluster.clock.report();
         Handshake {
             protocol: PROTOCOL,
-            cluster: self.shared.cluster.clone(),
-            node: self.shared.node.0,
-            zone: self.shared.zone_name.clone(),
+            cluster: self.context.cluster.name.clone(),
+            node: self.context.cluster.local.id.0,
+            zone: self.context.cluster.local.zone_name.clone(),
             to: self.node.0,
-            level: self.shared.announcement.level.0,
-            rise_by_hand: self.shared.announcement.manual_upgrade,
-            grants: grant_setting_to_wire(self.shared.announcement.grants).into(),
+            level: self.context.cluster.local.announcement.level.0,
+            rise_by_hand: self.context.cluster.local.announcement.manual_upgrade,
+            grants: grant_setting_to_wire(self.context.cluster.local.announcement.grants).into(),
             wall_ms: clocks.wall_ms,
             stamp_ms,
-            name: self.shared.node_name.clone(),
-            peer_addr: self.shared.peer_addr(),
+            name: self.context.cluster.local.name.clone(),
+            peer_addr: self.context.cluster.peer_addr(),
             clocks: Some(clocks::to_wire(clocks)),
         }
     }
@@ -324,7 +314,7 @@ impl OutgoingLink {
     fn batch(&self, messages: Vec<wire::PeerMessage>) -> Batch {
         Batch {
             messages,
-            fitness: i32::from(peer::condition_to_wire(self.shared.condition())),
+            fitness: i32::from(peer::condition_to_wire(self.context.status.condition())),
             bulk_delay_ms: self.bulk_delay_ms(),
             ..Batch::default()
         }
@@ -335,11 +325,12 @@ impl OutgoingLink {
         let PeerClockReport {
             cluster: clocks,
             stamp_ms,
-        } = self.shared.clock.report();
-        let shares_disk_speed = self.shared.catalog().level >= FeatureLevel::DISK_SPEED;
+        } = self.context.cluster.clock.report();
+        let shares_disk_speed = self.context.cluster.catalog().level >= FeatureLevel::DISK_SPEED;
         Batch {
             disk_sync_us: self
-                .shared
+                .context
+                .status
                 .disk_latency
                 .sync_us()
                 .filter(|_| shares_disk_speed),
@@ -347,7 +338,7 @@ impl OutgoingLink {
             stamp_ms,
             clocks: Some(clocks::to_wire(clocks)),
             capped_zones: if self.data.is_none() {
-                self.pacer.capped_zones()
+                self.context.pacer.capped_zones()
             } else {
                 Vec::new()
             },
@@ -376,7 +367,9 @@ impl OutgoingLink {
     }
 
     fn fault_rule(&self, address: &PeerAddress) -> FaultRule {
-        self.faults.rule(self.shared.zone, address.zone)
+        self.context
+            .faults
+            .rule(self.context.cluster.local.zone, address.zone)
     }
 
     async fn send_batch(
@@ -387,16 +380,23 @@ impl OutgoingLink {
     ) -> Result<(), Status> {
         let (batches, dropped) = framing::split_batch(batch, frames.limit);
         if dropped > 0 {
-            self.shared.metrics.record_dropped_out(dropped);
+            self.context.metrics.record_dropped_out(dropped);
             framing::log_oversized(&self.log_limiter, &self.address().name, frames.limit);
         }
         for batch in batches {
             if let Some(sent_bytes) = &frames.sent_bytes {
                 let bytes = batch.encoded_len();
                 sent_bytes.inc_by(bytes as u64);
-                if let Some(bits_per_s) = self.faults.rule(self.shared.zone, frames.zone).bits_per_s
+                if let Some(bits_per_s) = self
+                    .context
+                    .faults
+                    .rule(self.context.cluster.local.zone, frames.zone)
+                    .bits_per_s
                 {
-                    self.pacer.await_fault(frames.zone, bytes, bits_per_s).await;
+                    self.context
+                        .pacer
+                        .await_fault(frames.zone, bytes, bits_per_s)
+                        .await;
                 }
             }
             match &mut framed {
@@ -420,7 +420,7 @@ impl OutgoingLink {
         clocks_due.set_missed_tick_behavior(MissedTickBehavior::Skip);
         let mut delay_due = interval(Duration::from_millis(DELAY_REPORT_MS));
         delay_due.set_missed_tick_behavior(MissedTickBehavior::Skip);
-        let mut connecting = pin!(FramedSender::connect(&self.shared, address).fuse());
+        let mut connecting = pin!(FramedSender::connect(&self.context, address).fuse());
         loop {
             let mut has_messages = false;
             let mut next = tokio::select! {

@@ -57,7 +57,8 @@ impl Links {
     {
         let rpc = &rpc;
         let is_reachable = |node| {
-            self.shared
+            self.context
+                .cluster
                 .reachability
                 .unreachable_for(node, None)
                 .is_none()
@@ -96,8 +97,14 @@ impl Links {
         F: Future<Output = Result<Response<T>, Status>>,
     {
         let address = self.address_of(node).ok_or(CallFailure::NotSent)?;
-        let outbound = self.faults.rule(self.shared.zone, address.zone);
-        let inbound = self.faults.rule(address.zone, self.shared.zone);
+        let outbound = self
+            .context
+            .faults
+            .rule(self.context.cluster.local.zone, address.zone);
+        let inbound = self
+            .context
+            .faults
+            .rule(address.zone, self.context.cluster.local.zone);
         if outbound.blocked || inbound.blocked {
             return Err(CallFailure::NotSent);
         }
@@ -122,7 +129,7 @@ impl Links {
     /// Returns whether `node` is connected and has missed no heartbeat.
     pub(crate) fn is_responsive(&self, node: NodeId) -> bool {
         let outgoing = self.outgoing.read();
-        let reachability = &self.shared.reachability;
+        let reachability = &self.context.cluster.reachability;
         outgoing.get(&node).is_some_and(|link| link.is_connected())
             && !reachability.is_overdue(node)
             && reachability.unreachable_for(node, None).is_none()
@@ -133,7 +140,7 @@ impl Links {
         if let Some((_, channel)) = cached.filter(|(addr, _)| *addr == address.peer_addr) {
             return Some(channel);
         }
-        let channel = connect(address, &self.shared.tls).await.ok()?;
+        let channel = connect(address, &self.context.tls).await.ok()?;
         self.rpc_channels
             .lock()
             .insert(node, (address.peer_addr.clone(), channel.clone()));

@@ -35,7 +35,7 @@ pub(crate) struct PeerStatusSample {
 impl Links {
     /// Returns the round-trip times to the other zones that currently respond.
     pub(crate) fn round_trips(&self) -> Vec<RoundTrip> {
-        let current = self.shared.round_trips.current().into_iter();
+        let current = self.context.cluster.round_trips.current().into_iter();
         let entries = current.map(|(zone, time)| RoundTrip {
             zone: u32::from(zone.0),
             us: time.as_micros().saturating_as::<u64>(),

@@ -8,8 +8,6 @@ use meridian_core::catalog::feature_level::{FeatureLevel, VersionAnnouncement};
 use meridian_core::ids::NodeId;
 use parking_lot::Mutex;
 
-use crate::cores::Cores;
-
 /// The version information that each connected peer announced in its handshake.
 ///
 /// Links are numbered, because a peer that reconnects opens its new link before the old one is
@@ -24,26 +22,31 @@ struct LinkAnnouncements {
 }
 
 impl PeerVersions {
-    /// Records the version information that `node` announced on a new link, and returns the link's
-    /// number.
+    /// Records the version information that `node` announced on a new link, passes it to `report`, and
+    /// returns the link's number.
     pub(crate) fn on_link_opened(
         &self,
         node: NodeId,
         announcement: VersionAnnouncement,
-        cores: &Cores,
+        report: impl FnOnce(Option<VersionAnnouncement>),
     ) -> u64 {
         let mut state = self.0.lock();
         state.last_link += 1;
         let link = state.last_link;
         state.links.insert(node, (link, announcement));
         // Notify the core while holding the lock, so that it sees link events in order.
-        cores.report_announcement(node, Some(announcement));
+        report(Some(announcement));
         link
     }
 
     /// Records that a link has closed, and forgets the peer's version information unless a newer
-    /// link has replaced that link.
-    pub(crate) fn on_link_closed(&self, node: NodeId, link: u64, cores: &Cores) {
+    /// link has replaced that link. If it does, it passes `None` to `report`.
+    pub(crate) fn on_link_closed(
+        &self,
+        node: NodeId,
+        link: u64,
+        report: impl FnOnce(Option<VersionAnnouncement>),
+    ) {
         let mut state = self.0.lock();
         if state
             .links
@@ -51,7 +54,7 @@ impl PeerVersions {
             .is_some_and(|(current, _)| *current == link)
         {
             state.links.remove(&node);
-            cores.report_announcement(node, None);
+            report(None);
         }
     }
 

@@ -38,7 +38,7 @@ pub(crate) async fn wait(calls: &CoreClient, own_status: &StatusProvider) {
     while passed < CHECKS {
         sleep(POLL_INTERVAL).await;
         let reports = fetch_reports(calls, own_status).await;
-        let (catalog, node) = (calls.shared.catalog(), calls.shared.node);
+        let (catalog, node) = (calls.cluster.catalog(), calls.cluster.local.id);
         let is_clear = |report: &Option<pb::Copies>| match report {
             Some(report) => !is_behind(&catalog, node, report),
             None => started.elapsed() >= MISSING_REPORT_TIMEOUT,
@@ -51,7 +51,7 @@ pub(crate) async fn wait(calls: &CoreClient, own_status: &StatusProvider) {
             0
         };
     }
-    calls.shared.mark_caught_up();
+    calls.status.lifecycle.mark_caught_up();
     tracing::info!("the node has caught up");
 }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use meridian_core::ids::NodeId;
 use tokio::time::{MissedTickBehavior, interval};
 
-use crate::node_state::NodeState;
+use crate::cluster::ClusterState;
 use crate::support::task::AbortOnDrop;
 
 /// The interval at which the wall-clock time that the nodes agree on is recomputed. It is short so
@@ -16,26 +16,26 @@ use crate::support::task::AbortOnDrop;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Starts the task that monitors the nodes' clocks. It runs until the returned handle is dropped.
-pub(crate) fn spawn(shared: &Arc<NodeState>) -> AbortOnDrop {
-    AbortOnDrop(tokio::spawn(poll(Arc::clone(shared))))
+pub(crate) fn spawn(cluster: &Arc<ClusterState>) -> AbortOnDrop {
+    AbortOnDrop(tokio::spawn(poll(Arc::clone(cluster))))
 }
 
-async fn poll(shared: Arc<NodeState>) {
+async fn poll(cluster: Arc<ClusterState>) {
     let mut ticks = interval(POLL_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
     let mut reported = BTreeSet::new();
     loop {
         ticks.tick().await;
-        shared.clock.recompute();
-        reported = log_skew_changes(&shared, &reported);
+        cluster.clock.recompute();
+        reported = log_skew_changes(&cluster, &reported);
     }
 }
 
 /// Logs the nodes whose clocks have become skewed or have recovered, and returns the nodes that are
 /// skewed now. `reported` is the result of the previous call.
-fn log_skew_changes(shared: &NodeState, reported: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
-    let skewed = shared.clock.skewed_nodes();
-    let name = |node| shared.served_by_node(node).map(|served_by| served_by.node);
+fn log_skew_changes(cluster: &ClusterState, reported: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+    let skewed = cluster.clock.skewed_nodes();
+    let name = |node| cluster.served_by_node(node).map(|served_by| served_by.node);
     for (node, ahead_ms) in skewed.iter().filter(|(node, _)| !reported.contains(node)) {
         tracing::warn!(
             node = name(*node),

@@ -26,7 +26,6 @@ pub(crate) fn spawn(calls: &Arc<CoreClient>, engine: &Arc<dyn Engine>) -> AbortO
 }
 
 async fn poll(calls: Arc<CoreClient>, engine: Arc<dyn Engine>) {
-    let shared = &calls.shared;
     let mut ticks = interval(POLL_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
     let mut logged: BTreeSet<Bytes> = BTreeSet::new();
@@ -36,17 +35,19 @@ async fn poll(calls: Arc<CoreClient>, engine: Arc<dyn Engine>) {
             Ok(records) => records,
             // A background thread may have hit the failure while no core is writing.
             Err(error) => {
-                return shared
-                    .record_store_failure(format!("a write to the store failed: {error}"));
+                return calls
+                    .status
+                    .store
+                    .record_failure(format!("a write to the store failed: {error}"));
             }
         };
         for record in records
             .iter()
             .filter(|record| !logged.contains(&record.key))
         {
-            log_damage(&shared.catalog(), record);
+            log_damage(&calls.cluster.catalog(), record);
         }
-        shared.set_damaged_records(records.len());
+        calls.status.store.set_damaged_records(records.len());
         if records.is_empty() != logged.is_empty() {
             calls.publish_condition();
             if records.is_empty() {

@@ -88,12 +88,12 @@ async fn poll(path: PathBuf, reserve: u64, calls: Arc<CoreClient>, engine: Arc<d
 
         let current = classify_space(space, reserve, previous);
         let kept_free = Thresholds::new(space, reserve, current).tight;
-        calls.shared.metrics.set_disk_space(space.free, space.total);
-        calls.shared.set_kept_free_bytes(kept_free);
+        calls.metrics.set_disk_space(space.free, space.total);
+        calls.status.disk_space.set_kept_free_bytes(kept_free);
         if current != previous {
             previous = current;
             log_condition(current, space);
-            calls.shared.set_disk_condition(current);
+            calls.status.disk_space.set_condition(current);
             calls.publish_condition();
             // The cores now store only the catalog, so that an operator can still cancel a copy or
             // delete a keyspace.

@@ -104,7 +104,7 @@ fn watch(probes: &Receiver<Probe>, exit_after: Option<Duration>, calls: &CoreCli
 }
 
 fn record_result(calls: &CoreClient, result: io::Result<Duration>, failures: &LogLimiter) {
-    let latency = &calls.shared.disk_latency;
+    let latency = &calls.status.disk_latency;
     let duration = match result {
         Ok(duration) => duration,
         Err(error) => {
@@ -131,7 +131,7 @@ fn record_result(calls: &CoreClient, result: io::Result<Duration>, failures: &Lo
 }
 
 fn update_stall(calls: &CoreClient, running_for: Duration) {
-    let latency = &calls.shared.disk_latency;
+    let latency = &calls.status.disk_latency;
     let is_stalled = running_for >= DISK_STALLED_AFTER;
     if is_stalled == latency.is_stalled() {
         return;
@@ -150,7 +150,7 @@ fn update_stall(calls: &CoreClient, running_for: Duration) {
 
 fn stop_node(calls: &CoreClient, running_for: Duration) -> ! {
     let seconds = running_for.as_secs();
-    calls.shared.record_store_failure(format!(
+    calls.status.store.record_failure(format!(
         "the disk has stalled for {seconds} s (disk_stall_ms)"
     ));
     thread::sleep(ABORT_AFTER);

@@ -29,24 +29,23 @@ pub(crate) fn spawn(calls: &Arc<CoreClient>, engine: &Arc<dyn Engine>) -> AbortO
 }
 
 async fn poll(calls: Arc<CoreClient>, engine: Arc<dyn Engine>) {
-    let shared = &calls.shared;
-    let now_ms = || shared.clock.times().wall_ms;
+    let now_ms = || calls.cluster.clock.times().wall_ms;
     let (mut step, mut step_start, mut catalog) =
-        (now_ms() / STEP_MS, Instant::now(), shared.catalog());
+        (now_ms() / STEP_MS, Instant::now(), calls.cluster.catalog());
     loop {
         tokio::time::sleep(Duration::from_millis(
             POLL_INTERVAL_MS - now_ms() % POLL_INTERVAL_MS,
         ))
         .await;
-        let previous = std::mem::replace(&mut catalog, shared.catalog());
+        let previous = std::mem::replace(&mut catalog, calls.cluster.catalog());
         if previous.revision > 0 && previous.revision != catalog.revision {
-            shared
+            calls
                 .history
                 .events()
                 .record_changes(&previous, &catalog, now_ms());
         }
         for fault in current_faults(&calls, now_ms()) {
-            shared.history.events().record(fault);
+            calls.history.events().record(fault);
         }
         if now_ms() / STEP_MS != step {
             let length_ms = millis(std::mem::replace(&mut step_start, Instant::now()).elapsed());
@@ -68,9 +67,9 @@ async fn poll(calls: Arc<CoreClient>, engine: Arc<dyn Engine>) {
 }
 
 async fn finish_sample(calls: &CoreClient, mut sample: Sample) {
-    let mut by_keyspace = calls.shared.history.take_current();
+    let mut by_keyspace = calls.history.take_current();
     sample.lag_unknown = add_lag(calls, &mut by_keyspace).await.is_none();
-    let (catalog, mut by_lineage) = (calls.shared.catalog(), BTreeMap::new());
+    let (catalog, mut by_lineage) = (calls.cluster.catalog(), BTreeMap::new());
     for (id, part) in by_keyspace {
         let lineage = catalog
             .keyspaces
@@ -78,7 +77,7 @@ async fn finish_sample(calls: &CoreClient, mut sample: Sample) {
             .map_or(id, |keyspace| keyspace.lineage);
         traffic::add(by_lineage.entry(u64::from(lineage.0)).or_default(), &part);
     }
-    calls.shared.history.push_sample(sample, &by_lineage);
+    calls.history.push_sample(sample, &by_lineage);
 }
 
 async fn add_lag(
@@ -107,8 +106,7 @@ async fn add_lag(
 }
 
 fn current_faults(calls: &CoreClient, now_ms: u64) -> Vec<Event> {
-    let shared = &calls.shared;
-    let peers = peer_status::peer_statuses(calls, &shared.catalog());
+    let peers = peer_status::peer_statuses(calls, &calls.cluster.catalog());
     let unreachable = peers
         .iter()
         .filter(|peer| peer.silent_ms > 0)
@@ -120,7 +118,7 @@ fn current_faults(calls: &CoreClient, now_ms: u64) -> Vec<Event> {
             let zone_silence_ms = zone_peers()
                 .map(|other| other.silent_ms)
                 .min()
-                .filter(|ms| *ms > 0 && peer.zone != shared.zone_name);
+                .filter(|ms| *ms > 0 && peer.zone != calls.cluster.local.zone_name);
             let (name, ms) =
                 zone_silence_ms.map_or((&peer.node, peer.silent_ms), |ms| (&peer.zone, ms));
             is_settled.then(|| Event {
@@ -132,12 +130,12 @@ fn current_faults(calls: &CoreClient, now_ms: u64) -> Vec<Event> {
             })
         });
     let disk = matches!(
-        shared.disk_condition(),
+        calls.status.disk_space.condition(),
         NodeCondition::DiskLow | NodeCondition::DiskFull
     )
     .then(|| Event {
-        what: format!("{} has no room for puts", shared.node_name),
-        zone: shared.zone_name.clone(),
+        what: format!("{} has no room for puts", calls.cluster.local.name),
+        zone: calls.cluster.local.zone_name.clone(),
         from_ms: now_ms.saturating_sub(POLL_INTERVAL_MS),
         to_ms: now_ms,
         subjective: false,

@@ -10,8 +10,8 @@ use meridian_causal::ZoneId;
 use meridian_core::ids::NodeId;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
+use crate::cluster::ClusterState;
 use crate::core_client::CoreClient;
-use crate::node_state::NodeState;
 use crate::support::task::AbortOnDrop;
 
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -38,12 +38,12 @@ async fn poll(calls: Arc<CoreClient>) {
             let sample = timeout(TIMEOUT, links.measure_round_trip(node)).await;
             Some((zone, sample.ok()??))
         };
-        let samples = join_all(choose_peers(&calls.shared).into_iter().map(measure)).await;
+        let samples = join_all(choose_peers(&calls.cluster).into_iter().map(measure)).await;
 
-        let catalog = calls.shared.catalog();
+        let catalog = calls.cluster.catalog();
         let samples = samples.into_iter().flatten().collect();
         calls
-            .shared
+            .cluster
             .round_trips
             .record(samples, |zone| catalog.zones.contains_key(&zone));
     }
@@ -51,19 +51,19 @@ async fn poll(calls: Arc<CoreClient>) {
 
 /// Chooses a responsive node in each other zone. The choice depends on this node's id, so that no
 /// single node serves every measurement.
-fn choose_peers(shared: &NodeState) -> Vec<(ZoneId, NodeId)> {
-    let catalog = shared.catalog();
+fn choose_peers(cluster: &ClusterState) -> Vec<(ZoneId, NodeId)> {
+    let catalog = cluster.catalog();
     let mut by_zone: BTreeMap<ZoneId, Vec<NodeId>> = BTreeMap::new();
-    for (node, age) in shared.reachability.last_contact_ages() {
+    for (node, age) in cluster.reachability.last_contact_ages() {
         if let Some(record) = catalog.nodes.get(&node)
-            && record.zone != shared.zone
+            && record.zone != cluster.local.zone
             && age < HEARD_WITHIN
         {
             by_zone.entry(record.zone).or_default().push(node);
         }
     }
 
-    let own: usize = shared.node.0.saturating_as();
+    let own: usize = cluster.local.id.0.saturating_as();
     let choose =
         |(zone, nodes): (ZoneId, Vec<NodeId>)| Some((zone, *nodes.get(own % nodes.len())?));
     by_zone.into_iter().filter_map(choose).collect()

@@ -35,14 +35,14 @@ pub(crate) fn spawn(calls: &Arc<CoreClient>, engine: &Arc<dyn Engine>) -> AbortO
 
 async fn rotate_samples(calls: &CoreClient) {
     loop {
-        calls.shared.usage.sampler.rotate(Instant::now());
+        calls.usage.sampler.rotate(Instant::now());
         sleep(INTERVAL).await;
     }
 }
 
 /// A measurement for which the cores do not respond keeps its previous result.
 async fn monitor_sizes(calls: &CoreClient, engine: &Arc<dyn Engine>) {
-    let published = &calls.shared.usage.sizes;
+    let published = &calls.usage.sizes;
     loop {
         if let Some(bytes) = measure_quotas(calls).await {
             published.send_modify(|sizes| sizes.quota_bytes = Arc::new(bytes));
@@ -55,7 +55,7 @@ async fn monitor_sizes(calls: &CoreClient, engine: &Arc<dyn Engine>) {
 }
 
 async fn measure_quotas(calls: &CoreClient) -> Option<BTreeMap<KeyspaceId, u64>> {
-    let (shared, catalog) = (&calls.shared, calls.shared.catalog());
+    let catalog = calls.cluster.catalog();
     let mut limited: Vec<&Keyspace> = catalog
         .open_keyspaces()
         .filter(|keyspace| catalog.max_bytes(keyspace).is_some())
@@ -74,9 +74,9 @@ async fn measure_quotas(calls: &CoreClient) -> Option<BTreeMap<KeyspaceId, u64>>
     let reports = join_all(peers.map(|node| fetch_sizes(calls, node))).await;
     replicas.extend(reports.into_iter().flatten().flatten());
 
-    let previous = Arc::clone(&shared.usage.sizes.borrow().quota_bytes);
+    let previous = Arc::clone(&calls.usage.sizes.borrow().quota_bytes);
     let measure = |keyspace: &Keyspace| {
-        let size = sizes::total(&catalog, keyspace, shared.zone, &replicas);
+        let size = sizes::total(&catalog, keyspace, calls.cluster.local.zone, &replicas);
         // A shard that does not report must not lift the quota.
         let floor = previous.get(&keyspace.lineage).filter(|_| !size.complete);
         (
@@ -93,20 +93,23 @@ fn holders_of_other_shards(
     catalog: &Catalog,
     keyspaces: &[&Keyspace],
 ) -> BTreeSet<NodeId> {
-    let shared = &calls.shared;
+    let cluster = &calls.cluster;
     let shards = keyspaces
         .iter()
         .flat_map(|keyspace| (0..keyspace.shards).map(|shard| (keyspace.id, ShardId(shard))));
-    let groups =
-        shards.filter_map(|(keyspace, shard)| catalog.serving_group(keyspace, shard, shared.zone));
-    let elsewhere =
-        groups.filter(|group| catalog.data_nodes(group).all(|node| node != shared.node));
+    let groups = shards
+        .filter_map(|(keyspace, shard)| catalog.serving_group(keyspace, shard, cluster.local.zone));
+    let elsewhere = groups.filter(|group| {
+        catalog
+            .data_nodes(group)
+            .all(|node| node != cluster.local.id)
+    });
 
     let is_remote = |node: &NodeId| {
         catalog
             .nodes
             .get(node)
-            .is_none_or(|record| record.zone != shared.zone)
+            .is_none_or(|record| record.zone != cluster.local.zone)
     };
     let nearest = |group| {
         catalog
@@ -121,7 +124,7 @@ async fn fetch_sizes(calls: &CoreClient, node: NodeId) -> Option<Vec<ReplicaSize
     let rpc = |mut peer: PeerRpcClient| async move {
         peer.replica_sizes(ReplicaSizesRequest::default()).await
     };
-    let time_limit = USAGE_REPORT_TIMEOUT + calls.shared.round_trips.longest();
+    let time_limit = USAGE_REPORT_TIMEOUT + calls.cluster.round_trips.longest();
     Some(
         timeout(time_limit, calls.links.call_peer(node, rpc))
             .await
@@ -132,8 +135,8 @@ async fn fetch_sizes(calls: &CoreClient, node: NodeId) -> Option<Vec<ReplicaSize
 
 /// Names the keyspaces with the most data and backlog on this node, or none if it has enough disk space.
 async fn name_largest(calls: &CoreClient, engine: &Arc<dyn Engine>) -> Option<String> {
-    let (shared, catalog) = (&calls.shared, calls.shared.catalog());
-    if shared.disk_condition() == NodeCondition::Healthy {
+    let catalog = calls.cluster.catalog();
+    if calls.status.disk_space.condition() == NodeCondition::Healthy {
         return Some(String::new());
     }
 
@@ -164,7 +167,7 @@ async fn name_largest(calls: &CoreClient, engine: &Arc<dyn Engine>) -> Option<St
         let request = SpaceRequest {
             keyspaces: keyspaces.clone(),
         };
-        let estimates = space::measure(shared, engine, request)
+        let estimates = space::measure(&calls.status, &calls.metrics, engine, request)
             .await
             .ok()?
             .keyspace_bytes;
@@ -173,7 +176,11 @@ async fn name_largest(calls: &CoreClient, engine: &Arc<dyn Engine>) -> Option<St
             *size = estimate.max(*size);
         }
     }
-    Some(describe_largest(&catalog, &shared.node_name, &bytes))
+    Some(describe_largest(
+        &catalog,
+        &calls.cluster.local.name,
+        &bytes,
+    ))
 }
 
 fn describe_largest(catalog: &Catalog, node: &str, bytes: &BTreeMap<KeyspaceId, u64>) -> String {

@@ -37,7 +37,7 @@ impl PeerService {
             );
             return Err(Status::failed_precondition(message));
         }
-        let catalog = self.shared.catalog();
+        let catalog = self.calls.cluster.catalog();
         if catalog.revision == 0 {
             return Err(Status::unavailable(
                 "that node is not a member of a running cluster yet",
@@ -48,7 +48,7 @@ impl PeerService {
             nodes.any(|record| record.name == request.node)
         };
         if is_registered(&catalog) {
-            return Ok(join_response(&self.shared.cluster, &catalog));
+            return Ok(join_response(&self.calls.cluster.name, &catalog));
         }
         if identity.is_none() {
             let node = &request.node;
@@ -58,10 +58,10 @@ impl PeerService {
             )));
         }
         self.add_node(&catalog, &request).await?;
-        let mut catalogs = self.shared.watch_catalog();
+        let mut catalogs = self.calls.cluster.watch_catalog();
         let registered = catalogs.wait_for(|catalog| is_registered(catalog));
         match tokio::time::timeout(JOIN_TIMEOUT, registered).await {
-            Ok(Ok(catalog)) => Ok(join_response(&self.shared.cluster, &catalog)),
+            Ok(Ok(catalog)) => Ok(join_response(&self.calls.cluster.name, &catalog)),
             Ok(Err(_)) | Err(_) => Err(Status::unavailable(
                 "the new node was added to the cluster, but the node that it contacted has not applied that change yet; retry the \
                  join to complete it",
@@ -91,7 +91,7 @@ impl PeerService {
                  happen automatically, or run: kv upgrade finish",
             ));
         }
-        let calls = self.core_client();
+        let calls = &self.calls;
         let call = CoreCall {
             kind: RequestKind::Admin,
             keyspace: KeyspaceId::CONTROL,

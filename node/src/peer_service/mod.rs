@@ -37,7 +37,6 @@ use crate::connections::framed::UnclaimedConnections;
 use crate::convert::wire_helpers::WireError;
 use crate::convert::{clocks, peer};
 use crate::core_client::CoreClient;
-use crate::cores::Cores;
 use crate::limits::LINK_MESSAGE_BYTES_MAX;
 use crate::links::chunks::ChunkDecoder;
 use crate::links::framed_reader::FramedReader;
@@ -46,8 +45,8 @@ use crate::links::handshake::{
     validate_handshake,
 };
 use crate::links::peer_address::PeerAddress;
-use crate::links::{Links, RedisHandler, StatusProvider, acl_propagation};
-use crate::node_state::NodeState;
+use crate::links::{RedisHandler, StatusProvider, acl_propagation};
+use crate::redis_state::RedisState;
 use crate::reports::sizes;
 use crate::scrub::PageReader;
 use crate::support::log_limiter::LogLimiter;
@@ -62,9 +61,8 @@ const REPORT_INTERVAL: Duration = Duration::from_millis(20);
 /// The `peer.v1` gRPC service, which other nodes call on this node's peer port.
 #[derive(Clone, Debug)]
 pub(crate) struct PeerService {
-    pub(crate) shared: Arc<NodeState>,
-    pub(crate) cores: Arc<Cores>,
-    pub(crate) links: Arc<Links>,
+    calls: Arc<CoreClient>,
+    redis_state: Arc<RedisState>,
     pub(crate) framed: Arc<UnclaimedConnections>,
     rejection_log: Arc<LogLimiter>,
     status_provider: StatusProvider,
@@ -82,16 +80,14 @@ struct ConnectedPeer {
 
 impl PeerService {
     pub(crate) fn new(
-        shared: Arc<NodeState>,
-        cores: Arc<Cores>,
-        links: Arc<Links>,
+        calls: Arc<CoreClient>,
+        redis_state: Arc<RedisState>,
         (status_provider, redis): (StatusProvider, RedisHandler),
         engine: Arc<dyn Engine>,
     ) -> Self {
         Self {
-            shared,
-            cores,
-            links,
+            calls,
+            redis_state,
             status_provider,
             redis,
             page_reader: PageReader(engine),
@@ -100,17 +96,8 @@ impl PeerService {
         }
     }
 
-    pub(super) fn core_client(&self) -> CoreClient {
-        CoreClient {
-            shared: Arc::clone(&self.shared),
-            cores: Arc::clone(&self.cores),
-            links: Arc::clone(&self.links),
-            round_robin: std::sync::atomic::AtomicUsize::new(0),
-        }
-    }
-
     fn record_rejection(&self, status: Status, remote: Option<&RemoteInfo>) -> Status {
-        self.shared.metrics.record_rejected_link();
+        self.calls.metrics.record_rejected_link();
         if let Some(suppressed) = self.rejection_log.allow() {
             let remote = remote.map(|remote| remote.address.to_string());
             let message = status.message();
@@ -142,17 +129,21 @@ impl PeerService {
                 LinkRejection::NoHandshake.to_string(),
             ));
         };
-        let (node, address) =
-            validate_handshake(&handshake, &self.shared.cluster, self.shared.node, |node| {
-                let zone = self.shared.zone_by_name(&handshake.zone);
-                let known = self.links.address_of(node);
-                known.or_else(|| self.links.address_from_handshake(&handshake, zone))
-            })
-            .and_then(|(node, address)| {
-                let identity = remote.and_then(|remote| remote.caller.identity());
-                check_certificate(identity, &address.name).map(|()| (node, address))
-            })
-            .map_err(|rejection| rejection_status(&rejection, &self.shared.catalog()))?;
+        let (node, address) = validate_handshake(
+            &handshake,
+            &self.calls.cluster.name,
+            self.calls.cluster.local.id,
+            |node| {
+                let zone = self.calls.cluster.zone_by_name(&handshake.zone);
+                let known = self.calls.links.address_of(node);
+                known.or_else(|| self.calls.links.address_from_handshake(&handshake, zone))
+            },
+        )
+        .and_then(|(node, address)| {
+            let identity = remote.and_then(|remote| remote.caller.identity());
+            check_certificate(identity, &address.name).map(|()| (node, address))
+        })
+        .map_err(|rejection| rejection_status(&rejection, &self.calls.cluster.catalog()))?;
         let clocks = PeerClockReport {
             cluster: clocks::from_wire(handshake.wall_ms, handshake.clocks),
             stamp_ms: handshake.stamp_ms,
@@ -198,7 +189,7 @@ impl PeerService {
                     ));
                 }
                 // The frame is of a kind that only newer releases know.
-                None => self.shared.metrics.record_dropped_in(1),
+                None => self.calls.metrics.record_dropped_in(1),
             }
         };
         let mut reader =
@@ -233,24 +224,25 @@ impl PeerService {
         if !self.accepts_messages(from, address)? {
             return Ok(());
         }
-        self.links.record_peer_load(from, &batch);
+        self.calls.links.record_peer_load(from, &batch);
         if batch.wall_ms > 0 {
             let report = PeerClockReport {
                 cluster: clocks::from_wire(batch.wall_ms, batch.clocks),
                 stamp_ms: batch.stamp_ms,
             };
-            self.shared.clock.receive_report(from, report);
-            self.shared.reachability.record_message(from);
+            self.calls.cluster.clock.receive_report(from, report);
+            self.calls.cluster.reachability.record_message(from);
         }
         if let Some(sync_us) = batch.disk_sync_us {
-            let is_in_own_zone = address.zone == self.shared.zone;
-            self.shared
+            let is_in_own_zone = address.zone == self.calls.cluster.local.zone;
+            self.calls
+                .status
                 .disk_latency
                 .record_peer(from, sync_us, is_in_own_zone);
         }
         let condition = peer::condition_from_wire(batch.fitness);
         if last_condition.replace(condition) != Some(condition) {
-            self.cores.report_condition(from, condition);
+            self.calls.cores.report_condition(from, condition);
         }
         let delivered = self.deliver_batch(batch, from).await;
         delivered.map_err(|error| Status::invalid_argument(error.to_string()))
@@ -287,11 +279,12 @@ impl PeerService {
     /// Returns false while an injected fault blocks a peer, and an error once it has been removed.
     fn accepts_messages(&self, from: NodeId, address: &PeerAddress) -> Result<bool, Status> {
         let is_blocked = self
+            .calls
             .links
-            .faults
-            .rule(address.zone, self.shared.zone)
+            .faults()
+            .rule(address.zone, self.calls.cluster.local.zone)
             .blocked;
-        if !is_blocked && self.shared.catalog().has_removed(from) {
+        if !is_blocked && self.calls.cluster.catalog().has_removed(from) {
             // The peer learns the reason when it reconnects.
             return Err(Status::not_found(
                 "the connecting node was removed from the cluster",
@@ -303,8 +296,8 @@ impl PeerService {
     async fn deliver_batch(&self, batch: Batch, from: NodeId) -> Result<(), WireError> {
         let bytes = batch.encoded_len();
         for message in batch.published {
-            if !self.shared.pubsub.inbox.push(message) {
-                self.shared.metrics.record_dropped_in(1);
+            if !self.redis_state.pubsub.inbox.push(message) {
+                self.calls.metrics.record_dropped_in(1);
             }
         }
         let mut messages = Vec::with_capacity(batch.messages.len());
@@ -312,12 +305,12 @@ impl PeerService {
             match peer::from_wire(message) {
                 Ok(message) => messages.push(message),
                 Err(error) if error.is_version_mismatch() => {
-                    self.shared.metrics.record_dropped_in(1);
+                    self.calls.metrics.record_dropped_in(1);
                 }
                 Err(error) => return Err(error),
             }
         }
-        self.cores.deliver(from, messages, bytes).await;
+        self.calls.cores.deliver(from, messages, bytes).await;
         Ok(())
     }
 }
@@ -377,7 +370,7 @@ impl Peer for PeerService {
         &self,
         _: Request<ReplicasRequest>,
     ) -> Result<Response<ReplicasResponse>, Status> {
-        let report = crate::rebuild::own_report(&self.core_client()).await;
+        let report = crate::rebuild::own_report(&self.calls).await;
         let report = report.ok_or_else(|| Status::unavailable("a core thread did not respond"));
         report.map(Response::new)
     }
@@ -396,8 +389,12 @@ impl Peer for PeerService {
         &self,
         request: Request<SpaceRequest>,
     ) -> Result<Response<SpaceResponse>, Status> {
-        let report =
-            crate::reports::space::measure(&self.shared, &self.page_reader.0, request.into_inner());
+        let report = crate::reports::space::measure(
+            &self.calls.status,
+            &self.calls.metrics,
+            &self.page_reader.0,
+            request.into_inner(),
+        );
         report.await.map(Response::new)
     }
 
@@ -405,7 +402,7 @@ impl Peer for PeerService {
         &self,
         request: Request<ReplicaSizesRequest>,
     ) -> Result<Response<ReplicaSizesResponse>, Status> {
-        let replicas = sizes::of_node(&self.core_client(), request.get_ref().with_backlog).await;
+        let replicas = sizes::of_node(&self.calls, request.get_ref().with_backlog).await;
         let replicas =
             replicas.ok_or_else(|| Status::unavailable("a core thread does not respond"))?;
         Ok(Response::new(ReplicaSizesResponse { replicas }))
@@ -413,7 +410,8 @@ impl Peer for PeerService {
 
     async fn top(&self, request: Request<TopRequest>) -> Result<Response<TopResponse>, Status> {
         Ok(Response::new(top::of_node(
-            &self.shared,
+            &self.calls.cluster,
+            &self.calls.usage,
             request.into_inner(),
         )))
     }
@@ -423,7 +421,7 @@ impl Peer for PeerService {
         request: Request<SlowLogRequest>,
     ) -> Result<Response<SlowLogResponse>, Status> {
         Ok(Response::new(SlowLogResponse {
-            requests: self.shared.usage.slow_log.select(request.into_inner()),
+            requests: self.calls.usage.slow_log.select(request.into_inner()),
             missing_nodes: Vec::new(),
         }))
     }
@@ -441,7 +439,7 @@ impl Peer for PeerService {
         request: Request<UsersRequest>,
     ) -> Result<Response<UsersResponse>, Status> {
         let revision = request.into_inner().revision;
-        let revision = acl_propagation::await_users_revision(&self.shared, revision).await;
+        let revision = acl_propagation::await_users_revision(&self.calls.cluster, revision).await;
         Ok(Response::new(UsersResponse { revision }))
     }
 
@@ -449,7 +447,7 @@ impl Peer for PeerService {
         if !request.into_inner().whole {
             return Ok(Response::new(LookResponse::default()));
         }
-        let round_trips = self.links.round_trips();
+        let round_trips = self.calls.links.round_trips();
         let status = (self.status_provider.0)().await;
         Ok(Response::new(LookResponse {
             round_trips,
@@ -461,7 +459,11 @@ impl Peer for PeerService {
         &self,
         request: Request<SubscribedRequest>,
     ) -> Result<Response<SubscribedResponse>, Status> {
-        let subscriptions = self.shared.pubsub.subscriptions().list(request.get_ref());
+        let subscriptions = self
+            .redis_state
+            .pubsub
+            .subscriptions()
+            .list(request.get_ref());
         Ok(Response::new(SubscribedResponse { subscriptions }))
     }
 
@@ -475,7 +477,7 @@ impl Peer for PeerService {
                 "invalid Lua script request from another node: the `action` field is missing",
             )
         })?;
-        match self.shared.script_files.execute(action).await {
+        match self.redis_state.script_files.execute(action).await {
             Ok(text) => Ok(Response::new(ScriptsResponse { text })),
             Err(error) => {
                 tracing::warn!(%error, "cannot access the stored Lua scripts to serve a request from another node");
@@ -497,10 +499,10 @@ impl Peer for PeerService {
         &self,
         request: Request<HistoryRequest>,
     ) -> Result<Response<HistoryResponse>, Status> {
-        let (request, shared) = (request.into_inner(), &self.shared);
-        let mut history = shared
+        let (request, calls) = (request.into_inner(), &self.calls);
+        let mut history = calls
             .history
-            .to_response(request.keyspace, shared.uptime_ms());
+            .to_response(request.keyspace, calls.cluster.clock.uptime_ms());
         history
             .samples
             .retain(|sample| sample.step >= request.from_step);
@@ -522,18 +524,18 @@ impl Peer for PeerService {
             .accept_handshake(&mut frames, remote.as_ref())
             .await
             .map_err(|status| self.record_rejection(status, remote.as_ref()))?;
-        self.links.on_peer_connected(node, &address);
-        self.shared.clock.receive_report(node, clocks);
+        self.calls.links.on_peer_connected(node, &address);
+        self.calls.cluster.clock.receive_report(node, clocks);
         let (responses, stream) = mpsc::channel(1);
         let service = self.clone();
         tokio::spawn(async move {
             let PeerClockReport {
                 cluster: clocks,
                 stamp_ms,
-            } = service.shared.clock.report();
+            } = service.calls.cluster.clock.report();
             let welcome = Welcome {
                 protocol: PROTOCOL,
-                node: service.shared.node.0,
+                node: service.calls.cluster.local.id.0,
                 message_bytes_max: LINK_MESSAGE_BYTES_MAX.saturating_as::<u64>(),
                 wall_ms: clocks.wall_ms,
                 stamp_ms,
@@ -542,13 +544,14 @@ impl Peer for PeerService {
             if responses.send(Ok(welcome)).await.is_err() {
                 return;
             }
-            let (versions, cores) = (&service.links.peer_versions, &service.cores);
-            let link = versions.on_link_opened(node, announcement, cores);
+            let versions = &service.calls.links.peer_versions;
+            let report = |announced| service.calls.cores.report_announcement(node, announced);
+            let link = versions.on_link_opened(node, announcement, report);
             let caller = remote
                 .as_ref()
                 .map_or(&Caller::NoCertificate, |info| &info.caller);
             let received = service.receive(&mut frames, node, &address, caller).await;
-            versions.on_link_closed(node, link, cores);
+            versions.on_link_closed(node, link, report);
             // Only a malformed message is logged, because broken connections are routine.
             if let Err(status) = received
                 && status.code() == tonic::Code::InvalidArgument

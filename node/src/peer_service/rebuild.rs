@@ -16,7 +16,7 @@ impl PeerService {
         caller: &Caller,
         request: RebuildRequest,
     ) -> Result<JoinResponse, Status> {
-        let (name, catalog) = (&request.node, self.shared.catalog());
+        let (name, catalog) = (&request.node, self.calls.cluster.catalog());
         if let Some(identity) = caller.identity().filter(|identity| identity.name() != name) {
             let message =
                 format!("the certificate was issued to {identity}, and not to node {name}");
@@ -25,15 +25,15 @@ impl PeerService {
         let mut nodes = catalog
             .nodes
             .iter()
-            .filter(|_| request.cluster == self.shared.cluster);
+            .filter(|_| request.cluster == self.calls.cluster.name);
         let Some((node, _)) = nodes.find(|(_, record)| record.name == *name) else {
             return Err(Status::not_found(format!(
                 "cluster {} has no node {name}",
                 request.cluster
             )));
         };
-        let calls = self.core_client();
-        let checked = check(&calls, *node, RebuildCause::UnusableStore)
+        let calls = &self.calls;
+        let checked = check(calls, *node, RebuildCause::UnusableStore)
             .await
             .map_err(|obstacle| {
                 if obstacle.is_transient() {
@@ -42,13 +42,13 @@ impl PeerService {
                     Status::failed_precondition(obstacle.to_string())
                 }
             })?;
-        request_grant(&calls, *node, &checked)
+        request_grant(calls, *node, &checked)
             .await
             .map_err(Status::unavailable)?;
         tracing::warn!(
             node = name,
             "a node cannot open its store, and was granted a rebuild"
         );
-        Ok(join_response(&self.shared.cluster, &checked))
+        Ok(join_response(&self.calls.cluster.name, &checked))
     }
 }

@@ -49,12 +49,13 @@ pub(super) async fn check_lag(calls: &CoreClient, sole: &[GroupId]) -> Result<()
 /// Hands over this node's work. Returns whether the store may be discarded. The node must restart in
 /// either case, because it may have stopped serving.
 pub(super) async fn run(calls: &CoreClient, engine: &Arc<dyn Engine>, sole: &[GroupId]) -> bool {
-    let (shared, started) = (&calls.shared, Instant::now());
-    shared.rebuild.request();
+    let started = Instant::now();
+    calls.status.rebuild.request();
     calls.publish_condition();
     let leads_shared_group = || {
-        let mut leaders = shared.leaders().into_iter();
-        leaders.any(|(group, leader)| leader.node == shared.node && !sole.contains(&group))
+        let mut leaders = calls.cluster.leaders().into_iter();
+        leaders
+            .any(|(group, leader)| leader.node == calls.cluster.local.id && !sole.contains(&group))
     };
     while leads_shared_group() && started.elapsed() < TRANSFER_TIMEOUT {
         sleep(POLL_INTERVAL).await;
@@ -67,7 +68,7 @@ pub(super) async fn run(calls: &CoreClient, engine: &Arc<dyn Engine>, sole: &[Gr
         // Core 0 publishes the rejection after it has queued it for the other cores, so the queries
         // below reach each core after it.
         let has_stopped = matches!(
-            *shared.watch_store_validity().borrow(),
+            *calls.status.store.watch_validity().borrow(),
             StoreValidity::Rejected(_)
         );
         sleep(POLL_INTERVAL).await;

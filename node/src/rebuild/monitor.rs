@@ -38,8 +38,8 @@ pub(crate) fn spawn(
 }
 
 async fn poll(is_automatic: bool, calls: Arc<CoreClient>, engine: Arc<dyn Engine>) {
-    let (shared, mut damaged_since) = (&calls.shared, None);
-    let state = &shared.rebuild;
+    let mut damaged_since = None;
+    let state = &calls.status.rebuild;
     loop {
         sleep(POLL_INTERVAL).await;
         if let Some(detail) = engine.table_damage() {
@@ -53,11 +53,11 @@ async fn poll(is_automatic: bool, calls: Arc<CoreClient>, engine: Arc<dyn Engine
             continue;
         }
         // A grant from before a restart blocks all other rebuilds until it is used.
-        let has_grant = shared.catalog().rebuilding_node() == Some(shared.node);
+        let has_grant = calls.cluster.catalog().rebuilding_node() == Some(calls.cluster.local.id);
         if has_grant {
             state.request();
         }
-        let cause = state.cause(shared.damaged_records() > 0);
+        let cause = state.cause(calls.status.store.damaged_records() > 0);
         damaged_since = cause.map(|_| damaged_since.unwrap_or_else(Instant::now));
         let is_overdue = damaged_since.is_some_and(|since| since.elapsed() >= VALUE_REPAIR_DELAY);
         let obstacle = match cause.map(|cause| cause.when_overdue(is_overdue)) {
@@ -65,7 +65,7 @@ async fn poll(is_automatic: bool, calls: Arc<CoreClient>, engine: Arc<dyn Engine
             Some(cause) if cause != RebuildCause::Operator && !is_automatic => {
                 format!(
                     "scrub.rebuild is off; to start a rebuild: kv node rebuild {}",
-                    shared.node_name
+                    calls.cluster.local.name
                 )
             }
             Some(RebuildCause::Damage)
@@ -73,7 +73,7 @@ async fn poll(is_automatic: bool, calls: Arc<CoreClient>, engine: Arc<dyn Engine
             {
                 String::new()
             }
-            Some(cause) => match permit::check(&calls, shared.node, cause).await {
+            Some(cause) => match permit::check(&calls, calls.cluster.local.id, cause).await {
                 Ok(catalog) => match start(&calls, &engine, cause, &catalog).await {
                     Ok(()) => return state.restart.notify_one(),
                     Err(obstacle) => obstacle,
@@ -102,22 +102,21 @@ async fn start(
     cause: RebuildCause,
     catalog: &Catalog,
 ) -> Result<(), String> {
-    let shared = &calls.shared;
-    let files = &shared.rebuild.files;
-    let sole = sole_groups(catalog, shared.node);
+    let files = &calls.status.rebuild.files;
+    let sole = sole_groups(catalog, calls.cluster.local.id);
     files.check_space()?;
     handover::check_lag(calls, &sole).await?;
-    permit::request_grant(calls, shared.node, catalog).await?;
+    permit::request_grant(calls, calls.cluster.local.id, catalog).await?;
     tracing::warn!(?cause, "rebuilding this node from its peers");
     let is_handed_over = handover::run(calls, engine, &sole).await;
     // A group that was created or moved during the handover has not been checked.
-    let latest = shared.catalog();
-    if !is_handed_over || sole_groups(&latest, shared.node) != sole {
+    let latest = calls.cluster.catalog();
+    if !is_handed_over || sole_groups(&latest, calls.cluster.local.id) != sole {
         tracing::error!(
             "the rebuild is postponed, because other nodes may not have all of this node's writes"
         );
     } else if let Err(error) = files.schedule(&format_cluster_file(&join_response(
-        &shared.cluster,
+        &calls.cluster.name,
         &latest,
     ))) {
         tracing::error!(%error, "the rebuild is postponed, because it cannot be recorded in the data directory");
@@ -126,22 +125,22 @@ async fn start(
 }
 
 async fn finish_if_complete(calls: &CoreClient) {
-    let shared = &calls.shared;
-    let catalog = shared.catalog();
-    if !shared.is_member()
+    let catalog = calls.cluster.catalog();
+    if !calls.status.is_member()
         || check_complete(&catalog, None, &permit::collect_reports(calls).await).is_err()
     {
         return;
     }
-    let files = shared.rebuild.files.clone();
+    let files = calls.status.rebuild.files.clone();
     let finished = tokio::task::spawn_blocking(move || files.finish()).await;
     match finished.map_err(std::io::Error::other).flatten() {
         Ok(()) => {
             tracing::info!("the rebuild is complete, and the old store was deleted");
-            shared.rebuild.end_refill();
-            shared.rebuild.set_obstacle(String::new());
+            calls.status.rebuild.end_refill();
+            calls.status.rebuild.set_obstacle(String::new());
         }
-        Err(error) => shared
+        Err(error) => calls
+            .status
             .rebuild
             .set_obstacle(format!("cannot delete the old store: {error}")),
     }

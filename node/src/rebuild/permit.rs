@@ -24,7 +24,7 @@ pub(crate) async fn own_report(calls: &CoreClient) -> Option<ReplicasResponse> {
     let health = calls.replica_health(TIMEOUT).await?;
     Some(ReplicasResponse {
         health: postcard::to_stdvec(&health).ok()?.into(),
-        damaged: calls.shared.is_damaged(),
+        damaged: calls.status.is_damaged(),
     })
 }
 
@@ -34,7 +34,7 @@ pub(super) async fn collect_reports(calls: &CoreClient) -> NodeReports {
         peer.replicas(ReplicasRequest {}).await
     });
     let (mut responses, own) = tokio::join!(others, own_report(calls));
-    responses.extend(own.map(|own| (calls.shared.node, own)));
+    responses.extend(own.map(|own| (calls.cluster.local.id, own)));
     let decode = |(node, response): (NodeId, ReplicasResponse)| {
         let health = postcard::from_bytes(&response.health).ok()?;
         Some((
@@ -54,14 +54,14 @@ pub(crate) async fn check(
     node: NodeId,
     cause: RebuildCause,
 ) -> Result<Arc<Catalog>, RebuildObstacle> {
-    let catalog = calls.shared.catalog();
+    let catalog = calls.cluster.catalog();
     let reports = collect_reports(calls).await;
     check_rebuild(
         &catalog,
         node,
         cause,
         &reports,
-        calls.shared.clock.now().wall_ms,
+        calls.cluster.clock.now().wall_ms,
     )?;
     Ok(catalog)
 }
@@ -75,7 +75,7 @@ pub(crate) async fn request_grant(
     let request = Request::from(NodeRequest::Rebuild {
         node,
         revision: checked.revision,
-        at_ms: calls.shared.clock.now().wall_ms,
+        at_ms: calls.cluster.clock.now().wall_ms,
     });
     let granted = calls
         .call(control_call(request, Authorized::internal()), TIMEOUT)

@@ -41,7 +41,7 @@ pub(super) async fn repair_values(
     calls: &CoreClient,
     engine: &Arc<dyn Engine>,
 ) -> Result<(), StorageError> {
-    let mut sources = value_sources(&calls.shared.catalog(), calls.shared.node);
+    let mut sources = value_sources(&calls.cluster.catalog(), calls.cluster.local.id);
     for record in engine.damaged_records()? {
         if repair_first_value(calls, engine, record.key.to_vec(), &mut sources).await? {
             tracing::warn!(damage = %record.error, "repaired a damaged value with another node's copy");

@@ -42,6 +42,7 @@ use tokio::task::JoinSet;
 use crate::access::{PasswordService, UserDirectory};
 use crate::connections::{LimitedListener, wait_for_shutdown};
 use crate::limits::{REDIS_ANSWER_DEFAULT, REDIS_ANSWER_ROUND_TRIPS};
+use crate::redis_state::RedisState;
 use crate::service::{KeyWaiters, KvService};
 use crate::support::log_limiter::LogLimiter;
 use crate::support::task::AbortOnDrop;
@@ -57,6 +58,7 @@ use transactions::hot_keys::HotKeys;
 /// The state that all Redis connections of this node share.
 pub(crate) struct RedisFrontend {
     service: KvService,
+    redis: Arc<RedisState>,
     users: UserDirectory,
     passwords: Arc<PasswordService>,
     /// The keyspace names, indexed by the database number that `SELECT` takes.
@@ -85,6 +87,7 @@ pub(crate) struct RedisFrontend {
 impl RedisFrontend {
     pub(crate) fn new(
         service: KvService,
+        redis: Arc<RedisState>,
         users: UserDirectory,
         passwords: Arc<PasswordService>,
         databases: Vec<String>,
@@ -93,6 +96,7 @@ impl RedisFrontend {
     ) -> Arc<Self> {
         Arc::new(Self {
             service,
+            redis,
             users,
             passwords,
             key_counts: databases.iter().map(|_| Arc::default()).collect(),
@@ -122,13 +126,13 @@ impl RedisFrontend {
 
     /// Like [`Self::command_timeout`], but longer if the commands on `keyspace` wait for distant zones.
     fn keyspace_timeout(&self, keyspace: &str) -> Duration {
-        let shared = &self.service.calls.shared;
-        let for_distance = shared.round_trips.longest() * REDIS_ANSWER_ROUND_TRIPS;
+        let cluster = &self.service.calls.cluster;
+        let for_distance = cluster.round_trips.longest() * REDIS_ANSWER_ROUND_TRIPS;
         if self.fixed_timeout.is_some() || for_distance <= REDIS_ANSWER_DEFAULT {
             return self.command_timeout();
         }
 
-        match shared.catalog().keyspace_named(keyspace) {
+        match cluster.catalog().keyspace_named(keyspace) {
             Some(found) if found.policy.mode == Mode::Sync => for_distance,
             Some(_) | None => REDIS_ANSWER_DEFAULT,
         }
@@ -178,7 +182,7 @@ impl RedisFrontend {
     /// Reserves `count` distinct microsecond timestamps for replies to `TIME`, and returns the
     /// first. A transaction reserves one for each of its commands or scripts.
     fn reserve_times(&self, count: usize) -> u64 {
-        let now_us = self.service.calls.shared.clock.wall_us();
+        let now_us = self.service.calls.cluster.clock.wall_us();
         self.times
             .reserve(now_us, u64::try_from(count).unwrap_or(1))
     }
@@ -186,6 +190,6 @@ impl RedisFrontend {
     /// Returns the current Unix time in milliseconds according to the clock that the cluster's
     /// nodes agree on. Expiry times refer to this clock.
     fn now_ms(&self) -> u64 {
-        self.service.calls.shared.clock.times().wall_ms
+        self.service.calls.cluster.clock.times().wall_ms
     }
 }

@@ -23,7 +23,7 @@ pub(crate) fn peer_statuses(calls: &CoreClient, catalog: &Catalog) -> Vec<pb::Pe
         let record = catalog.nodes.get(&node);
         let is_awaited = record.is_none_or(meridian_core::catalog::NodeRecord::is_pending_join);
         let since_contact = calls
-            .shared
+            .cluster
             .reachability
             .unreachable_for(node, levels.get(&node).copied());
         since_contact.filter(|_| !is_awaited).map_or(0, millis)
@@ -31,12 +31,12 @@ pub(crate) fn peer_statuses(calls: &CoreClient, catalog: &Catalog) -> Vec<pb::Pe
     let peers = calls.links.peers().into_iter();
     peers
         .map(|(node, address, connected)| pb::PeerStatus {
-            certificate_problem: calls.shared.tls.peer_cert_problem(&address.name).to_owned(),
+            certificate_problem: calls.links.peer_cert_problem(&address.name).to_owned(),
             zone: address.zone_name,
             node: address.name,
             connected,
             level: levels.get(&node).map(|level| level.0),
-            overdue: calls.shared.reachability.is_overdue(node),
+            overdue: calls.cluster.reachability.is_overdue(node),
             silent_ms: silent_ms(node),
         })
         .collect()

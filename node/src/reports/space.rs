@@ -9,12 +9,14 @@ use meridian_proto::peer::v1::{SpaceRequest, SpaceResponse};
 use meridian_storage::Engine;
 use tonic::Status;
 
-use crate::node_state::NodeState;
+use crate::metrics::Metrics;
+use crate::status::LocalStatus;
 use crate::support::task::read_blocking;
 
 /// Returns the free disk space, and estimates the sizes of the requested keyspaces without a scan.
 pub(crate) async fn measure(
-    shared: &NodeState,
+    status: &LocalStatus,
+    metrics: &Metrics,
     engine: &Arc<dyn Engine>,
     request: SpaceRequest,
 ) -> Result<SpaceResponse, Status> {
@@ -22,7 +24,7 @@ pub(crate) async fn measure(
         let message = format!("cannot measure more than {KEYSPACES_MAX} keyspaces");
         return Err(Status::invalid_argument(message));
     }
-    let (free_bytes, total_bytes) = shared.metrics.disk_space();
+    let (free_bytes, total_bytes) = metrics.disk_space();
     if total_bytes == 0 {
         return Err(Status::unavailable("the disk has not been measured yet"));
     }
@@ -39,7 +41,7 @@ pub(crate) async fn measure(
 
     Ok(SpaceResponse {
         free_bytes,
-        kept_free_bytes: shared.kept_free_bytes(),
+        kept_free_bytes: status.disk_space.kept_free_bytes(),
         keyspace_bytes: sizes
             .chunks(per_keyspace)
             .map(|sizes| sizes.iter().sum())

@@ -25,17 +25,24 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// that stores the cluster metadata has all its voters in place. The node must already have
 /// received that metadata.
 pub(super) async fn finish(calls: &CoreClient) {
-    let (shared, started) = (&calls.shared, Instant::now());
+    let started = Instant::now();
     let is_raising = || {
         let others = calls.links.peer_versions.all();
-        is_raise_imminent(shared.catalog().level, shared.announcement, &others)
+        is_raise_imminent(
+            calls.cluster.catalog().level,
+            calls.cluster.local.announcement,
+            &others,
+        )
     };
     // A cluster that reports itself ready must survive the loss of a zone.
-    let is_unfinished = || is_raising() || shared.catalog().is_moving_control_voters();
-    while shared.is_bootstrapping() && started.elapsed() < TIMEOUT && is_unfinished() {
+    let is_unfinished = || is_raising() || calls.cluster.catalog().is_moving_control_voters();
+    while calls.status.lifecycle.is_bootstrapping()
+        && started.elapsed() < TIMEOUT
+        && is_unfinished()
+    {
         sleep(POLL_INTERVAL).await;
     }
-    shared.end_bootstrap();
+    calls.status.lifecycle.end_bootstrap();
 }
 
 /// Returns whether a new cluster is about to raise its feature level from the initial one. Applies

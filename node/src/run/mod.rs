@@ -22,7 +22,6 @@ mod stored_catalog;
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -35,20 +34,25 @@ use meridian_storage::{DiskEngine, Engine, StorageError};
 use meridian_tls::{AppProtocol, TlsError};
 use thiserror::Error;
 
-use crate::cluster::clock::Clock;
+use crate::cluster::ClusterState;
 use crate::config::NodeConfig;
 use crate::connections::fd_budget::{self, ConnectionLimits};
 use crate::connections::tls::NodeTls;
 use crate::connections::{Acceptor, LimitedListener, listen_on};
 use crate::core_client::CoreClient;
-use crate::cores::{self, CoreStartError};
+use crate::cores::{self, CoreContext, CoreStartError};
 use crate::datadir::{DataDir, DataDirError};
 use crate::limits::{CONSOLE_CONNECTIONS_MAX, EXCESS_CONNECTIONS_MAX, SCRAPERS_MAX};
-use crate::links::Links;
+use crate::links::{LinkContext, Links};
+use crate::memory::ClientBuffers;
+use crate::metrics::Metrics;
 use crate::monitors;
-use crate::node_state::NodeState;
+use crate::redis_state::RedisState;
+use crate::reports::catch_up_progress::CatchUpReports;
+use crate::status::LocalStatus;
 use crate::status::rebuild::RebuildState;
 use crate::support::task::AbortOnDrop;
+use crate::usage::NodeUsage;
 use damage_recovery::AfterStop;
 use shutdown::ShutdownSignals;
 
@@ -139,11 +143,14 @@ struct BoundListeners {
     console: Option<LimitedListener>,
 }
 
-/// The running parts of a node: the storage engine, the threads of the cores, and the handle that
-/// sends requests to them.
+/// The running parts of a node, from which each server and task gets those that it uses.
 struct RunningNode {
     calls: Arc<CoreClient>,
     engine: Arc<dyn Engine>,
+    tls: Arc<NodeTls>,
+    client_buffers: Arc<ClientBuffers>,
+    redis: Arc<RedisState>,
+    catch_ups: CatchUpReports,
     threads: Vec<JoinHandle<()>>,
 }
 
@@ -240,12 +247,12 @@ async fn serve_store(
     let node = RunningNode::start(config, Arc::clone(engine), tls).await?;
     let _certificates = tls.spawn_reloader();
     let _evictions = AbortOnDrop(tokio::spawn(
-        Arc::clone(&node.calls.shared.client_buffers).run_evictions(),
+        Arc::clone(&node.client_buffers).run_evictions(),
     ));
     let _usage = monitors::usage::spawn(&node.calls, &node.engine);
-    let shutdown_signals = ShutdownSignals::register(&node.calls.shared)?;
+    let shutdown_signals = ShutdownSignals::register(&node.calls.status)?;
     let servers = servers::start(config, &node, listeners).await?;
-    let _clocks = monitors::clock::spawn(&node.calls.shared);
+    let _clocks = monitors::clock::spawn(&node.calls.cluster);
     let _round_trips = monitors::round_trips::spawn(&node.calls);
     let _disk =
         monitors::disk_space::spawn(&dir.store_dir(), &config.store, &node.calls, &node.engine);
@@ -258,12 +265,13 @@ async fn serve_store(
     let _damage = monitors::corruption::spawn(&node.calls, &node.engine);
     let _removed = monitors::removal::spawn(&node.calls);
     let history = monitors::history::spawn(&node.calls, &node.engine);
-    let _catch_ups = crate::reports::catch_up_progress::spawn(&node.calls, &node.engine);
-    let health_task = readiness::announce(config, &node.calls, &servers);
+    let _catch_ups =
+        crate::reports::catch_up_progress::spawn(&node.calls, &node.engine, node.catch_ups.clone());
+    let health_task = readiness::announce(config, &node.calls, tls, &servers);
     let scrub = crate::scrub::spawn(config.scrub, &node.calls, &node.engine);
     let rebuild = crate::rebuild::spawn(config.scrub.rebuild, &node.calls, &node.engine);
     let reason = shutdown_signals
-        .wait(&node.calls.shared, config.stop_delay)
+        .wait(&node.calls.status, config.stop_delay)
         .await;
     // From here on, only the shutdown sequence may update the health status.
     drop((history, scrub, rebuild));
@@ -379,27 +387,45 @@ impl RunningNode {
         engine: Arc<dyn Engine>,
         tls: &Arc<NodeTls>,
     ) -> Result<Self, RunError> {
-        let clock = Clock::start(config.node.id, config.cluster.nodes.len());
-        let shared = NodeState::new(config, clock, tls);
-        if stored_catalog::is_bootstrapping(&*engine, shared.announcement.level) && !config.joins {
-            shared.begin_bootstrap();
+        let cluster = Arc::new(ClusterState::new(config));
+        let status = Arc::new(LocalStatus::load(config, &cluster));
+        if stored_catalog::is_bootstrapping(&*engine, cluster.local.announcement.level)
+            && !config.joins
+        {
+            status.lifecycle.begin_bootstrap();
         }
-        let links = Links::start(&config.cluster, &shared);
-        shared
+
+        let metrics = Arc::new(Metrics::new(&tls.rejections));
+        let context = LinkContext::new(&cluster, &status, &metrics, tls, config.memory);
+        let links = Links::start(&config.cluster, context);
+        cluster
             .clock
             .wait_until_certain(CLOCK_AGREEMENT_TIMEOUT)
             .await;
+
+        let usage = Arc::new(NodeUsage::new(config.slow_request_threshold));
+        let client_buffers = ClientBuffers::new(config.memory.client_buffer_bytes());
+        let context = CoreContext::new(
+            &cluster,
+            &status,
+            &metrics,
+            &usage,
+            &client_buffers,
+            config.memory,
+        );
         let configs = (0..config.core_threads)
             .map(|index| core_config(config, index))
             .collect::<Result<_, _>>()?;
-        let (cores, threads) = cores::start(configs, &engine, &shared, &links)?;
+        let (cores, threads) = cores::start(configs, &engine, &Arc::new(context), &links)?;
+
         Ok(Self {
-            calls: Arc::new(CoreClient {
-                shared,
-                cores,
-                links,
-                round_robin: AtomicUsize::new(0),
-            }),
+            calls: Arc::new(CoreClient::new(
+                cores, links, cluster, status, metrics, usage,
+            )),
+            tls: Arc::clone(tls),
+            client_buffers,
+            redis: Arc::new(RedisState::new(&config.data)),
+            catch_ups: CatchUpReports::default(),
             engine,
             threads,
         })

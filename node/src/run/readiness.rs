@@ -16,6 +16,7 @@ use super::bootstrap;
 use super::servers::ServerHandles;
 use crate::cluster::access_rules::ClusterPolicy;
 use crate::config::NodeConfig;
+use crate::connections::tls::NodeTls;
 use crate::core_client::CoreClient;
 use crate::monitors;
 use crate::monitors::grpc_health::{READY_SERVICES, set_health};
@@ -35,22 +36,23 @@ const TIMEOUT: Duration = Duration::from_millis(500);
 pub(super) fn announce(
     config: &NodeConfig,
     calls: &Arc<CoreClient>,
+    tls: &Arc<NodeTls>,
     servers: &ServerHandles,
 ) -> JoinHandle<()> {
     let (calls, health) = (Arc::clone(calls), servers.health.clone());
-    let status = servers.status.clone();
+    let (status, tls) = (servers.status.clone(), Arc::clone(tls));
     let line = format!(
         "READY zone={} node={} addr={}",
         config.zone_name, config.node.name, config.node.addr
     );
     tokio::spawn(async move {
-        let mut rules = calls.shared.watch_access_rules();
+        let mut rules = calls.cluster.watch_access_rules();
         let joined = rules.wait_for(|rules| rules.policy != ClusterPolicy::Unknown);
         if joined.await.is_err() {
             return;
         }
         bootstrap::finish(&calls).await;
-        let mut validity = calls.shared.watch_store_validity();
+        let mut validity = calls.status.store.watch_validity();
         let validated = validity.wait_for(|validity| *validity == StoreValidity::Valid);
         if validated.await.is_err() {
             return;
@@ -59,13 +61,13 @@ pub(super) fn announce(
         while started.elapsed() < LEADERS_TIMEOUT && !all_groups_have_leaders(&calls).await {
             sleep(POLL_INTERVAL).await;
         }
-        if calls.shared.is_draining() {
+        if calls.status.lifecycle.is_draining() {
             return;
         }
         set_health(&health, &READY_SERVICES, ServingStatus::Serving).await;
         print_ready_line(&line);
         tokio::join!(
-            monitors::health::run(&calls, &health),
+            monitors::health::run(&calls, &tls, &health),
             monitors::catch_up::wait(&calls, &status)
         );
     })

@@ -95,11 +95,21 @@ pub(super) async fn start(
     let scraper = Arc::new(Scraper {
         calls: Arc::clone(&node.calls),
         engine: Arc::clone(&node.engine),
+        tls: Arc::clone(&node.tls),
+        memory: config.memory,
+        client_buffers: Arc::clone(&node.client_buffers),
+        catch_ups: node.catch_ups.clone(),
         access: access.clone(),
         connections: ConnectionCount::new(listeners.clients.permits()),
     });
     let (health, services) = client_services(config, node, &admin, &scraper);
-    let proxy = CallProxy::new(&node.calls, &access, &services);
+    let proxy = CallProxy::new(
+        &node.calls,
+        &node.tls,
+        &node.client_buffers,
+        &access,
+        &services,
+    );
     let clients = client_server(&access, listeners.clients, &proxy, clients_stop)?;
     let status = admin.status_provider();
     let handlers = (status.clone(), redis.forward_handler());
@@ -109,8 +119,8 @@ pub(super) async fn start(
     set_health(&health, &[LIVE], ServingStatus::Serving).await;
     let stop = others_stop.clone();
     let peers = peer_server(node, &access, listeners.peers, handlers, &proxy, stop);
-    let shared = Arc::clone(&node.calls.shared);
-    let pubsub_task = tokio::spawn(async move { shared.pubsub.deliver_inbox().await });
+    let redis = Arc::clone(&node.redis);
+    let pubsub_task = tokio::spawn(async move { redis.pubsub.deliver_inbox().await });
     let mut others = vec![peers, pubsub_task];
     if let Some((listener, sessions)) = listeners.console.zip(sessions) {
         let console = Console::new(
@@ -154,6 +164,10 @@ fn admin_service(
 ) -> AdminService {
     AdminService {
         calls: Arc::clone(&node.calls),
+        tls: Arc::clone(&node.tls),
+        memory: config.memory,
+        redis: Arc::clone(&node.redis),
+        catch_ups: node.catch_ups.clone(),
         faults_enabled: config.fault_injection,
         user_directory: access.directory.clone(),
         passwords: Arc::clone(&access.passwords),
@@ -167,6 +181,7 @@ fn kv_service(node: &RunningNode) -> KvService {
     KvService {
         calls: Arc::clone(&node.calls),
         engine: StorageHandle(Arc::clone(&node.engine)),
+        client_buffers: Arc::clone(&node.client_buffers),
         remote_shards: Arc::default(),
         serves_while_draining: false,
     }
@@ -188,13 +203,12 @@ fn client_services(
     let backups = BackupsServer::new(admin.clone())
         .max_decoding_message_size(REQUEST_BYTES_MAX)
         .max_encoding_message_size(RESPONSE_BYTES_MAX);
-    let shared = &node.calls.shared;
     let services = Routes::new(InterceptedService::new(
-        Metered::new(kv, shared),
+        Metered::new(kv, &node.calls.usage, &node.client_buffers),
         reject_if_over_limit,
     ))
     .add_service(InterceptedService::new(
-        Metered::new(readers, shared),
+        Metered::new(readers, &node.calls.usage, &node.client_buffers),
         reject_if_over_limit,
     ))
     .add_service(AdminServer::new(admin.clone()))
@@ -241,6 +255,7 @@ fn redis_frontend(
     };
     Ok(RedisFrontend::new(
         service,
+        Arc::clone(&node.redis),
         access.directory.clone(),
         Arc::clone(&access.passwords),
         config.redis_databases.clone(),
@@ -257,12 +272,9 @@ fn peer_server(
     proxy: &Arc<CallProxy>,
     shutdown: watch::Receiver<bool>,
 ) -> JoinHandle<()> {
-    let calls = &node.calls;
-    let (shared, cores) = (Arc::clone(&calls.shared), Arc::clone(&calls.cores));
     let links = PeerService::new(
-        shared,
-        cores,
-        Arc::clone(&calls.links),
+        Arc::clone(&node.calls),
+        Arc::clone(&node.redis),
         handlers,
         Arc::clone(&node.engine),
     );
@@ -280,13 +292,13 @@ fn peer_server(
 
 /// Builds the authentication and authorization layer that all listeners share.
 fn access_layer(config: &NodeConfig, node: &RunningNode) -> AccessLayer {
-    let shared = &node.calls.shared;
+    let cluster = &node.calls.cluster;
     AccessLayer {
-        cluster: shared.cluster.as_str().into(),
+        cluster: cluster.name.as_str().into(),
         directory: UserDirectory {
-            rules: shared.watch_access_rules(),
+            rules: cluster.watch_access_rules(),
             setting: config.grants,
-            denials: Arc::new(DenialRecorder::new(shared.tls.rejections.clone())),
+            denials: Arc::new(DenialRecorder::new(node.tls.rejections.clone())),
         },
         passwords: Arc::default(),
     }

@@ -10,9 +10,10 @@ use tonic_health::ServingStatus;
 use super::damage_recovery::AfterStop;
 use super::servers::ServerHandles;
 use super::{RunError, RunningNode};
+use crate::cluster::ClusterState;
 use crate::config::NodeConfig;
 use crate::monitors::grpc_health::{LIVE, READY_SERVICES, set_health};
-use crate::node_state::NodeState;
+use crate::status::LocalStatus;
 
 /// The interval between checks for requests that are still in flight.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -45,7 +46,7 @@ pub(super) struct ShutdownSignals {
 }
 
 impl ShutdownSignals {
-    pub(super) fn register(shared: &NodeState) -> Result<Self, RunError> {
+    pub(super) fn register(status: &LocalStatus) -> Result<Self, RunError> {
         let listen = |kind| {
             signal(kind).map_err(|error| RunError::System {
                 action: "listen for signals",
@@ -55,11 +56,15 @@ impl ShutdownSignals {
         Ok(Self {
             terminate: listen(SignalKind::terminate())?,
             interrupt: listen(SignalKind::interrupt())?,
-            poison: shared.watch_store_failure(),
+            poison: status.store.watch_failure(),
         })
     }
 
-    pub(super) async fn wait(mut self, shared: &NodeState, stop_delay: Duration) -> ShutdownReason {
+    pub(super) async fn wait(
+        mut self,
+        status: &LocalStatus,
+        stop_delay: Duration,
+    ) -> ShutdownReason {
         let terminated = async {
             self.terminate.recv().await;
             // A second signal ends the delay.
@@ -69,7 +74,7 @@ impl ShutdownSignals {
         tokio::select! {
             _ = terminated => ShutdownReason::Signal,
             _ = self.interrupt.recv() => ShutdownReason::Signal,
-            () = shared.rebuild.restart.notified() => ShutdownReason::Rebuild,
+            () = status.rebuild.restart.notified() => ShutdownReason::Rebuild,
             reason = self.poison.wait_for(Option::is_some) => {
                 let reason = reason.ok().and_then(|reason| reason.clone());
                 ShutdownReason::Poisoned(reason.unwrap_or_default())
@@ -86,13 +91,17 @@ pub(super) async fn shut_down(
     servers: ServerHandles,
     ended: ShutdownReason,
 ) -> Result<AfterStop, RunError> {
-    let shared = &node.calls.shared;
-    tracing::info!(?ended, open = shared.in_flight(), "shutting down");
+    let calls = &node.calls;
+    tracing::info!(
+        ?ended,
+        open = calls.status.lifecycle.in_flight(),
+        "shutting down"
+    );
     set_health(&servers.health, &READY_SERVICES, ServingStatus::NotServing).await;
     if let ShutdownReason::Poisoned(_) = ended {
         set_health(&servers.health, &[LIVE], ServingStatus::NotServing).await;
     }
-    shared.start_draining();
+    calls.status.lifecycle.start_draining();
     servers.stop_redis();
     node.calls.publish_condition();
     let started = Instant::now();
@@ -100,20 +109,20 @@ pub(super) async fn shut_down(
         ShutdownReason::Signal | ShutdownReason::Rebuild => config.drain_timeout,
         ShutdownReason::Poisoned(_) => LINGER,
     };
-    timeout(drain_timeout, wait_for_successors(shared))
+    timeout(drain_timeout, wait_for_successors(&calls.cluster))
         .await
         .unwrap_or_default();
-    while shared.in_flight() > 0 && started.elapsed() < drain_timeout {
+    while calls.status.lifecycle.in_flight() > 0 && started.elapsed() < drain_timeout {
         sleep(POLL_INTERVAL).await;
     }
     sleep(LINGER).await;
-    shared.close_streams();
+    calls.status.lifecycle.close_streams();
     servers.stop_clients();
     let mut servers = servers;
     let remaining = drain_timeout.saturating_sub(started.elapsed()).max(LINGER);
     if timeout(remaining, &mut servers.clients).await.is_err() {
         tracing::warn!(
-            open = shared.in_flight(),
+            open = calls.status.lifecycle.in_flight(),
             "some client requests did not finish before the shutdown timeout"
         );
         servers.clients.abort();
@@ -130,12 +139,12 @@ pub(super) async fn shut_down(
 
 /// Waits until other nodes lead this node's groups that span zones, and the requests that were sent before
 /// that have arrived. Without a successor, their clients would wait for an election.
-async fn wait_for_successors(shared: &NodeState) {
-    let round_trip = shared.round_trips.longest();
+async fn wait_for_successors(cluster: &ClusterState) {
+    let round_trip = cluster.round_trips.longest();
     let deadline = Instant::now() + HANDOVER_TIME_MAX.min(round_trip * HANDOVER_ROUND_TRIPS);
     let is_leading = || {
-        let mut leaders = shared.leaders().into_iter();
-        leaders.any(|(group, leader)| group.spans_zones() && leader.node == shared.node)
+        let mut leaders = cluster.leaders().into_iter();
+        leaders.any(|(group, leader)| group.spans_zones() && leader.node == cluster.local.id)
     };
 
     while is_leading() && Instant::now() < deadline {

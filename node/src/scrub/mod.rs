@@ -56,18 +56,19 @@ pub(crate) fn spawn(
 
 impl Scrubber {
     async fn run(self) {
-        let shared = &self.calls.shared;
-        let (tracker, mut saved_at) = (&shared.scrub, Instant::now());
+        let calls = &self.calls;
+        let (tracker, mut saved_at) = (&calls.status.scrub, Instant::now());
         tracker.save().await;
         loop {
-            let Some((pass, position)) = tracker.next_step(shared.clock.now().wall_ms) else {
+            let Some((pass, position)) = tracker.next_step(calls.cluster.clock.now().wall_ms)
+            else {
                 // A timeout only means that no operator has started a pass.
                 let _elapsed = timeout(POLL_INTERVAL, tracker.started.notified()).await;
                 continue;
             };
             let started = Instant::now();
             let (next, bytes) = self.step(pass, position).await;
-            let is_complete = tracker.advance(pass, next, bytes, shared.clock.now().wall_ms);
+            let is_complete = tracker.advance(pass, next, bytes, calls.cluster.clock.now().wall_ms);
             if is_complete {
                 tracing::info!(pass, "finished a scrub");
                 self.calls.publish_condition();
@@ -100,7 +101,7 @@ impl Scrubber {
         match slice.await {
             Ok(slice) => {
                 self.calls
-                    .shared
+                    .status
                     .scrub
                     .record(pass, |found| found.add_slice(&slice));
                 let next = slice.next.map_or(ScrubPosition::FIRST_SHARD, |from| {
@@ -110,13 +111,13 @@ impl Scrubber {
             }
             // The scan cannot continue past a damaged block.
             Err(StorageError::Corruption { detail }) => {
-                self.calls.shared.rebuild.record_damage(&detail, false);
+                self.calls.status.rebuild.record_damage(&detail, false);
                 (None, 0)
             }
             Err(error) => {
                 tracing::error!(%error, "the scrub cannot read the store, and will retry");
                 self.calls
-                    .shared
+                    .status
                     .scrub
                     .record(pass, |found| found.read_error = error.to_string());
                 sleep(SAVE_INTERVAL).await;

@@ -72,10 +72,10 @@ impl Scrubber {
         shard: (KeyspaceId, ShardId),
         from: Vec<u8>,
     ) -> (Option<ScrubPosition>, u64) {
-        let shared = &self.calls.shared;
-        let catalog = shared.catalog();
+        let cluster = &self.calls.cluster;
+        let catalog = cluster.catalog();
         let place = |group: &GroupRecord| (group.id.keyspace, group.id.shard);
-        let mut groups = replicated_groups(&catalog, shared.node).into_iter();
+        let mut groups = replicated_groups(&catalog, cluster.local.id).into_iter();
         let Some(group) = groups.find(|group| place(group) >= shard) else {
             return (None, 0);
         };
@@ -85,9 +85,9 @@ impl Scrubber {
             Vec::new()
         };
         let mut peers: Vec<NodeId> = catalog.data_nodes(group).collect();
-        peers.retain(|node| *node != shared.node && catalog.level >= FeatureLevel::REBUILDS);
-        peers.retain(|node| shared.reachability.unreachable_for(*node, None).is_none());
-        peers.sort_by_key(|node| (*node < shared.node, *node));
+        peers.retain(|node| *node != cluster.local.id && catalog.level >= FeatureLevel::REBUILDS);
+        peers.retain(|node| cluster.reachability.unreachable_for(*node, None).is_none());
+        peers.sort_by_key(|node| (*node < cluster.local.id, *node));
         let (mut bytes, mut results) = (0, Vec::new());
         for peer in peers {
             let difference = self.compare_with(peer, group.id, &from, &mut bytes).await;
@@ -112,7 +112,7 @@ impl Scrubber {
     }
 
     fn record_results(&self, pass: u64, group: GroupId, results: &[(NodeId, PageDifference)]) {
-        let tracker = &self.calls.shared.scrub;
+        let tracker = &self.calls.status.scrub;
         let Some((peer, first)) = results.first() else {
             return tracker.record(pass, |found| found.shards_skipped += 1);
         };

@@ -36,7 +36,7 @@ impl Diagnostics for DiagnosticsService {
     ) -> Result<Response<pb::DiagnoseResponse>, Status> {
         let metrics = self.scraper.render().await;
         let metrics = metrics.map_err(|_format| Status::internal("cannot encode the metrics"))?;
-        let events = self.scraper.calls.shared.history.events().to_vec();
+        let events = self.scraper.calls.history.events().to_vec();
         let events = events.iter().map(|event| pb::ObservedEvent {
             description: EventLog::label(event),
             from_ms: event.from_ms,

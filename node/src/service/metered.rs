@@ -18,8 +18,8 @@ use super::{deadline, response_body};
 use crate::access::{Principal, RemoteInfo};
 use crate::api_error::ApiError;
 use crate::limits::DEADLINE_DEFAULT;
-use crate::node_state::NodeState;
-use crate::usage::RequestSource;
+use crate::memory::ClientBuffers;
+use crate::usage::{NodeUsage, RequestSource};
 
 /// The methods that do not count toward a rate limit. `Operate` counts each operation instead. The others keep
 /// or release what a client already has, so a busy user loses no lock, snapshot or cache.
@@ -37,14 +37,20 @@ const UNLIMITED_METHODS: [&str; 7] = [
 #[derive(Clone, Debug)]
 pub(crate) struct Metered<S> {
     service: S,
-    shared: Arc<NodeState>,
+    usage: Arc<NodeUsage>,
+    client_buffers: Arc<ClientBuffers>,
 }
 
 impl<S> Metered<S> {
-    pub(crate) fn new(service: S, shared: &Arc<NodeState>) -> Self {
+    pub(crate) fn new(
+        service: S,
+        usage: &Arc<NodeUsage>,
+        client_buffers: &Arc<ClientBuffers>,
+    ) -> Self {
         Self {
             service,
-            shared: Arc::clone(shared),
+            usage: Arc::clone(usage),
+            client_buffers: Arc::clone(client_buffers),
         }
     }
 }
@@ -77,7 +83,7 @@ where
 
         let method = request.uri().path().rsplit('/').next().unwrap_or_default();
         let is_operate = method == "Operate";
-        if let Some(limit) = self.shared.usage.rate_limits.of(principal)
+        if let Some(limit) = self.usage.rate_limits.of(principal)
             && !UNLIMITED_METHODS.contains(&method)
             && limit.take(1) == 0
         {
@@ -96,10 +102,7 @@ where
             .get(TRACEPARENT_KEY)
             .and_then(|value| trace_id(value.to_str().ok()?));
         let source = RequestSource::grpc(principal, remote.address, trace);
-        let account = self
-            .shared
-            .client_buffers
-            .open_account(remote.eviction.clone());
+        let account = self.client_buffers.open_account(remote.eviction.clone());
         request.extensions_mut().insert(Arc::clone(&account));
 
         let messages = RequestMessages::new(std::mem::take(request.body_mut()), &account);

@@ -35,8 +35,11 @@ use tonic::Request;
 use crate::access::console_sessions::ConsoleSessions;
 use crate::access::{PasswordService, Permissions, Principal, UserDirectory};
 use crate::api_error::ApiError;
+use crate::connections::tls::NodeTls;
 use crate::core_client::CoreClient;
-use crate::memory::BufferAccount;
+use crate::memory::{BufferAccount, ClientBuffers, MemoryBudget};
+use crate::redis_state::RedisState;
+use crate::reports::catch_up_progress::CatchUpReports;
 
 pub(crate) use client_api::dispatch::{ShardOp, WireResponse, fresh_op_id};
 pub(crate) use metered::Metered;
@@ -78,6 +81,8 @@ impl<'a> CallContext<'a> {
 #[derive(Clone, Debug)]
 pub(crate) struct KvService {
     pub(crate) calls: Arc<CoreClient>,
+    /// The memory budget that the buffers of all clients share.
+    pub(crate) client_buffers: Arc<ClientBuffers>,
     /// The storage engine, from which watches read changed keys directly.
     pub(crate) engine: StorageHandle,
     pub(crate) remote_shards: Arc<RemoteShardPollers>,
@@ -90,6 +95,14 @@ pub(crate) struct KvService {
 #[derive(Clone, Debug)]
 pub(crate) struct AdminService {
     pub(crate) calls: Arc<CoreClient>,
+    /// The node's certificate.
+    pub(crate) tls: Arc<NodeTls>,
+    /// The node's memory limit.
+    pub(crate) memory: MemoryBudget,
+    /// The subscriptions, scripts and rejected commands of Redis clients.
+    pub(crate) redis: Arc<RedisState>,
+    /// The progress of the catch-ups from the groups that this node leads.
+    pub(crate) catch_ups: CatchUpReports,
     /// Whether operators may inject network faults between zones.
     pub(crate) faults_enabled: bool,
     /// The zones listed in the cluster configuration file. Fault injection uses these, because

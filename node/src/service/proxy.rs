@@ -23,10 +23,12 @@ use tonic::{ConnectError, Status};
 use tower::ServiceExt as _;
 
 use crate::access::{AccessLayer, InProcessChannel, Principal, ProxiedCaller, RemoteInfo};
+use crate::connections::tls::NodeTls;
 use crate::connections::wait_for_shutdown;
 use crate::core_client::CoreClient;
 use crate::limits::{PROXY_CLOSE_DELAY, PROXY_STREAM_WINDOW_BYTES};
 use crate::links::ProxyChannels;
+use crate::memory::ClientBuffers;
 
 const PEER_PATH: &str = "/peer.v1.Peer/Proxy";
 
@@ -37,6 +39,8 @@ type Delivery = Result<Response<Body>, String>;
 #[derive(Debug)]
 pub(crate) struct CallProxy {
     calls: Arc<CoreClient>,
+    tls: Arc<NodeTls>,
+    client_buffers: Arc<ClientBuffers>,
     access: AccessLayer,
     /// The services of the client port, without the proxy itself.
     services: Routes,
@@ -46,11 +50,15 @@ pub(crate) struct CallProxy {
 impl CallProxy {
     pub(crate) fn new(
         calls: &Arc<CoreClient>,
+        tls: &Arc<NodeTls>,
+        client_buffers: &Arc<ClientBuffers>,
         access: &AccessLayer,
         services: &Routes,
     ) -> Arc<Self> {
         Arc::new(Self {
             calls: Arc::clone(calls),
+            tls: Arc::clone(tls),
+            client_buffers: Arc::clone(client_buffers),
             access: access.clone(),
             services: services.clone(),
             channels: ProxyChannels::default(),
@@ -98,11 +106,11 @@ impl CallProxy {
 
     async fn serve_peer(&self, mut request: Request<Body>) -> Delivery {
         let (_, remote) = take_sender(&mut request)?;
-        let shared = &self.calls.shared;
+        let cluster = &self.calls.cluster;
         if !self.is_target(request.headers())? {
             return Err(format!(
                 "its peer address leads to node {}",
-                shared.node_name
+                cluster.local.name
             ));
         }
 
@@ -110,23 +118,23 @@ impl CallProxy {
         let (principal, remote) = caller.resolve(
             remote,
             &self.access.directory,
-            shared.tls.mode.accepts_plain_text(),
+            self.tls.mode.accepts_plain_text(),
         );
         self.serve_here(request, principal, remote).await
     }
 
     /// Returns whether a call is for this node. Fails if it is for another cluster.
     fn is_target(&self, headers: &HeaderMap) -> Result<bool, String> {
-        let (shared, expected) = (&self.calls.shared, header(headers, CLUSTER_ID_KEY)?);
-        if u128::from_str_radix(expected, 16) != Ok(shared.catalog().cluster_id) {
+        let (calls, expected) = (&self.calls, header(headers, CLUSTER_ID_KEY)?);
+        if u128::from_str_radix(expected, 16) != Ok(calls.cluster.catalog().cluster_id) {
             return Err(format!(
                 "node {} of cluster {} is not a member of the cluster with the id {expected}",
-                shared.node_name, shared.cluster
+                calls.cluster.local.name, calls.cluster.name
             ));
         }
 
         let node = header(headers, NODE_KEY)?;
-        Ok(node.is_empty() || node == shared.node_name)
+        Ok(node.is_empty() || node == calls.cluster.local.name)
     }
 
     async fn serve_here(
@@ -151,15 +159,13 @@ impl CallProxy {
 
     async fn send_to_peer(&self, mut request: Request<Body>) -> Delivery {
         let calls = &self.calls;
-        if calls.shared.catalog().level < FeatureLevel::CATALOG_SECTIONS {
+        if calls.cluster.catalog().level < FeatureLevel::CATALOG_SECTIONS {
             return Err(
                 "nodes proxy calls only after the cluster's upgrade has finished".to_owned(),
             );
         }
         let target = header(request.headers(), NODE_KEY)?;
-        let channel = self
-            .channels
-            .to_node(target, &calls.links, &calls.shared.tls)?;
+        let channel = self.channels.to_node(target, &calls.links, &self.tls)?;
 
         *request.uri_mut() = Uri::from_static(PEER_PATH);
         channel.oneshot(request).await.or_else(|error| {
@@ -167,7 +173,7 @@ impl CallProxy {
             match causes.find(|cause| cause.is::<ConnectError>()) {
                 Some(cause) => Err(format!(
                     "node {} cannot connect to it: {cause}",
-                    calls.shared.node_name
+                    calls.cluster.local.name
                 )),
                 None => Ok(interrupted(&error).into_http()),
             }
@@ -176,11 +182,7 @@ impl CallProxy {
 
     /// Streams a response to the client, until its connection closes.
     fn pass_on(&self, body: Body, remote: &RemoteInfo) -> Body {
-        let account = self
-            .calls
-            .shared
-            .client_buffers
-            .open_account(remote.eviction.clone());
+        let account = self.client_buffers.open_account(remote.eviction.clone());
         let closed = wait_for_shutdown(remote.closing.clone())
             .then(|()| tokio::time::sleep(PROXY_CLOSE_DELAY));
 

@@ -73,7 +73,7 @@ pub(crate) struct RejectingShards {
 /// The result of a health check.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct NodeHealth {
-    /// The fault that the check has found. [`crate::node_state::NodeState::fault`] adds those that need
+    /// The fault that the check has found. [`super::LocalStatus::fault`] adds those that need
     /// no check.
     pub(crate) fault: Option<NodeFault>,
     pub(crate) is_disk_full: bool,

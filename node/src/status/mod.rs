@@ -1,7 +1,13 @@
-//! This node's own condition.
+//! This node's own state: its lifecycle, its disk, its store, and the health that follows from them.
 
 pub(crate) mod disk_latency;
+mod disk_space;
 pub(crate) mod health;
+pub(crate) mod lifecycle;
+mod local_status;
 pub(crate) mod rebuild;
 pub(crate) mod rebuild_files;
 pub(crate) mod scrub;
+mod store;
+
+pub(crate) use local_status::LocalStatus;

@@ -7,9 +7,9 @@ use meridian_core::catalog::{Keyspace, Mode};
 use meridian_proto::admin::v1::SlowRequest;
 
 use super::phases::PhaseTimes;
-use super::{RequestSource, reported_key};
+use super::{NodeUsage, RequestSource, reported_key};
+use crate::cluster::ClusterState;
 use crate::limits::SLOW_REQUEST_ROUND_TRIPS;
-use crate::node_state::NodeState;
 
 /// A completed request or Redis command.
 pub(crate) struct TimedRequest<'a> {
@@ -23,14 +23,14 @@ pub(crate) struct TimedRequest<'a> {
 }
 
 /// Adds a request to the slow log if it has taken longer than its keyspace should.
-pub(crate) fn log_if_slow(shared: &NodeState, request: &TimedRequest<'_>) {
-    let log = &shared.usage.slow_log;
+pub(crate) fn log_if_slow(cluster: &ClusterState, usage: &NodeUsage, request: &TimedRequest<'_>) {
+    let log = &usage.slow_log;
     let round_trips = if request.keyspace.policy.mode == Mode::Sync {
         SLOW_REQUEST_ROUND_TRIPS
     } else {
         0
     };
-    if request.duration < log.threshold + shared.round_trips.longest() * round_trips {
+    if request.duration < log.threshold + cluster.round_trips.longest() * round_trips {
         return;
     }
 
@@ -38,11 +38,11 @@ pub(crate) fn log_if_slow(shared: &NodeState, request: &TimedRequest<'_>) {
     let target = request
         .phases
         .forwarded_to
-        .and_then(|node| shared.served_by_node(node));
+        .and_then(|node| cluster.served_by_node(node));
     log.push(SlowRequest {
         id: 0,
-        at_ms: shared.clock.times().wall_ms,
-        node: shared.node_name.clone(),
+        at_ms: cluster.clock.times().wall_ms,
+        node: cluster.local.name.clone(),
         keyspace: request.keyspace.name.clone(),
         operation: request.operation.to_owned(),
         key: request.key.map(reported_key),

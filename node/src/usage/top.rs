@@ -6,9 +6,9 @@ use meridian_proto::admin::v1::top_request::Order;
 use meridian_proto::admin::v1::{ReportedClient, ReportedKey, TopResponse, TopRow};
 use meridian_proto::peer::v1::TopRequest;
 
-use super::Sample;
+use super::{NodeUsage, Sample};
+use crate::cluster::ClusterState;
 use crate::limits::TOP_ROWS_MAX;
-use crate::node_state::NodeState;
 
 /// The number of samples that a key needs, unless one of them was certain to be taken. Under a uniform load,
 /// each sampled key would otherwise appear to have the requests of hundreds.
@@ -125,9 +125,13 @@ impl Rankings {
 }
 
 /// Ranks the requests that this node has received.
-pub(crate) fn of_node(shared: &NodeState, request: TopRequest) -> TopResponse {
-    let (query, catalog) = (request.query.unwrap_or_default(), shared.catalog());
-    let windows = shared.usage.sampler.closed_windows();
+pub(crate) fn of_node(
+    cluster: &ClusterState,
+    usage: &NodeUsage,
+    request: TopRequest,
+) -> TopResponse {
+    let (query, catalog) = (request.query.unwrap_or_default(), cluster.catalog());
+    let windows = usage.sampler.closed_windows();
     let seconds: f64 = windows
         .iter()
         .map(|window| window.length.as_secs_f64())

@@ -21,9 +21,10 @@ use tonic_health::ServingStatus;
 use tonic_health::server::HealthReporter;
 
 use super::grpc_health::{CLIENT_SERVICES, READS, set_health};
+use crate::cluster::ClusterState;
 use crate::config::TlsMode;
+use crate::connections::tls::NodeTls;
 use crate::core_client::CoreClient;
-use crate::node_state::NodeState;
 use crate::status::health::{NodeFault, NodeHealth, Rejected, RejectingShards};
 use evidence::ShardEvidence;
 use probe::ShardProbe;
@@ -46,11 +47,11 @@ struct ShardHealth {
 }
 
 /// Checks the node's health periodically and publishes the result. Never returns.
-pub(crate) async fn run(calls: &CoreClient, reporter: &HealthReporter) {
+pub(crate) async fn run(calls: &CoreClient, tls: &NodeTls, reporter: &HealthReporter) {
     let shards = watch::Sender::default();
     tokio::join!(
         probe_shards(calls, &shards),
-        publish(calls, reporter, shards.subscribe())
+        publish(calls, tls, reporter, shards.subscribe())
     );
 }
 
@@ -70,7 +71,7 @@ async fn probe_shards(calls: &CoreClient, results: &watch::Sender<ShardHealth>) 
         };
         probe_round(calls, &groups, &mut evidence).await;
 
-        let zone = calls.shared.zone;
+        let zone = calls.cluster.local.zone;
         let leads_in_zone = groups
             .iter()
             .any(|status| status.is_leader && status.group.zone == zone);
@@ -86,14 +87,15 @@ async fn probe_shards(calls: &CoreClient, results: &watch::Sender<ShardHealth>) 
 
 /// Checks the shards that need no request, and those of the others that are due.
 async fn probe_round(calls: &CoreClient, groups: &[GroupStatus], evidence: &mut ShardEvidence) {
-    let (catalog, started) = (calls.shared.catalog(), Instant::now());
+    let (catalog, started) = (calls.cluster.catalog(), Instant::now());
     let local: BTreeMap<GroupId, &GroupStatus> =
         groups.iter().map(|status| (status.group, status)).collect();
     let mut probes = BTreeMap::new();
     for keyspace in catalog.open_keyspaces() {
         for shard in (0..keyspace.shards).map(ShardId) {
             let status = |group| local.get(&group).copied();
-            let probe = ShardProbe::new(&catalog, keyspace, shard, calls.shared.zone, status);
+            let probe =
+                ShardProbe::new(&catalog, keyspace, shard, calls.cluster.local.zone, status);
             probes.extend(probe.map(|probe| (probe.group, probe)));
         }
     }
@@ -121,10 +123,11 @@ async fn probe_round(calls: &CoreClient, groups: &[GroupStatus], evidence: &mut 
 
 async fn publish(
     calls: &CoreClient,
+    tls: &NodeTls,
     reporter: &HealthReporter,
     shards: watch::Receiver<ShardHealth>,
 ) {
-    let (mut ticks, shared) = (checks(), &calls.shared);
+    let mut ticks = checks();
     // The last number of turns of each core, and the number of checks for which it has not changed.
     let mut progress = vec![(0, 0); calls.cores.count()];
     loop {
@@ -139,11 +142,11 @@ async fn publish(
         let is_hung = progress.iter().any(|(_, checks)| *checks >= HUNG_CHECKS);
 
         let shards = shards.borrow().clone();
-        let fault = find_fault(shared, &shards, is_hung);
-        let before = shared.health().fault;
-        shared.set_health(NodeHealth {
+        let fault = find_fault(calls, tls, &shards, is_hung);
+        let before = calls.status.health().fault;
+        calls.status.set_health(NodeHealth {
             fault,
-            is_disk_full: shared.disk_condition() == NodeCondition::DiskFull,
+            is_disk_full: calls.status.disk_space.condition() == NodeCondition::DiskFull,
             rejections: shards.rejections,
         });
         if fault != before {
@@ -151,7 +154,7 @@ async fn publish(
             calls.publish_condition();
         }
 
-        let (health, has_fault) = (shared.health(), shared.fault().is_some());
+        let (health, has_fault) = (calls.status.health(), calls.status.fault().is_some());
         let status = |is_rejecting: bool| {
             if is_rejecting || has_fault {
                 ServingStatus::NotServing
@@ -169,16 +172,21 @@ async fn publish(
     }
 }
 
-fn find_fault(shared: &NodeState, shards: &ShardHealth, is_hung: bool) -> Option<NodeFault> {
-    if shared.disk_latency.is_stalled() {
+fn find_fault(
+    calls: &CoreClient,
+    tls: &NodeTls,
+    shards: &ShardHealth,
+    is_hung: bool,
+) -> Option<NodeFault> {
+    if calls.status.disk_latency.is_stalled() {
         Some(NodeFault::DiskStalled)
     } else if is_hung {
         Some(NodeFault::CoreHung)
-    } else if has_expired_certificate(shared) {
+    } else if has_expired_certificate(tls) {
         Some(NodeFault::CertificateExpired)
-    } else if is_cut_off(shared, shards) {
+    } else if is_cut_off(&calls.cluster, shards) {
         Some(NodeFault::CutOff)
-    } else if shared.disk_latency.has_faster_neighbors() {
+    } else if calls.status.disk_latency.has_faster_neighbors() {
         Some(NodeFault::DiskSlow)
     } else {
         None
@@ -186,17 +194,18 @@ fn find_fault(shared: &NodeState, shards: &ShardHealth, is_hung: bool) -> Option
 }
 
 /// A node that also accepts plain text can still serve without its certificate.
-fn has_expired_certificate(shared: &NodeState) -> bool {
-    shared.tls.has_expired() && shared.tls.mode == TlsMode::Required
+fn has_expired_certificate(tls: &NodeTls) -> bool {
+    tls.has_expired() && tls.mode == TlsMode::Required
 }
 
 /// Returns whether this node receives no heartbeat from its zone, and either cannot serve or depends on relays
 /// to several of its nodes. A zone of two nodes that use a relay stays ready, because both are affected equally.
-fn is_cut_off(shared: &NodeState, shards: &ShardHealth) -> bool {
-    let (catalog, reachability) = (shared.catalog(), &shared.reachability);
+fn is_cut_off(cluster: &ClusterState, shards: &ShardHealth) -> bool {
+    let (catalog, reachability) = (cluster.catalog(), &cluster.reachability);
     let mut neighbors = Vec::new();
     for (id, record) in &catalog.nodes {
-        if *id != shared.node && record.zone == shared.zone && !record.is_pending_join() {
+        if *id != cluster.local.id && record.zone == cluster.local.zone && !record.is_pending_join()
+        {
             neighbors.push(*id);
         }
     }

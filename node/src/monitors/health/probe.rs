@@ -184,13 +184,14 @@ impl<'a> ShardProbe<'a> {
 
     /// Sends a request, and returns the error reason that a client would end with.
     async fn send(&self, calls: &CoreClient, request: Request) -> Result<(), &'static str> {
-        let (keyspace, shard, shared) = (self.keyspace.id, self.group.shard, &calls.shared);
+        let (keyspace, shard) = (self.keyspace.id, self.group.shard);
         let round_trips = u32::try_from(REQUEST_ROUND_TRIPS).unwrap_or(u32::MAX);
-        let is_local = self.group.zone == shared.zone && self.default_level().is_none();
+        let is_local =
+            self.group.zone == calls.cluster.local.zone && self.default_level().is_none();
         let distance = if is_local {
             Duration::ZERO
         } else {
-            shared.round_trips.longest()
+            calls.cluster.round_trips.longest()
         };
         let attempt = || {
             let call = CoreCall {
@@ -203,7 +204,7 @@ impl<'a> ShardProbe<'a> {
             calls.call(call, TIMEOUT + distance * round_trips)
         };
 
-        shared.successes.take(keyspace, shard);
+        calls.successes.take(keyspace, shard);
         let mut result = attempt().await;
         if matches!(result, Err(Error::NotLeader { .. })) {
             result = attempt().await;
@@ -213,7 +214,7 @@ impl<'a> ShardProbe<'a> {
             // An overloaded node serves as many requests as it can.
             Ok(_) | Err(Error::Overloaded { .. }) => Ok(()),
             Err(Error::DeadlineExceeded { .. } | Error::NoQuorum)
-                if shared.successes.take(keyspace, shard) =>
+                if calls.successes.take(keyspace, shard) =>
             {
                 Ok(())
             }

@@ -39,6 +39,7 @@ use crate::limits::{
 };
 use crate::redis::protocol::errors;
 use crate::redis::protocol::reply::Reply;
+use crate::redis_state::RedisState;
 use crate::service::{CallContext, KvService, ShardOp, WireResponse};
 use reorder_buffer::ResultReorderBuffer;
 use retries::{OperationRetries, retry_delay};
@@ -51,6 +52,7 @@ pub(super) type OpResult = Result<WireResponse, Box<kv::Error>>;
 #[derive(Debug)]
 pub(super) struct KeyspaceClient<'a> {
     pub(super) service: &'a KvService,
+    pub(super) redis: &'a Arc<RedisState>,
     pub(super) keyspace: &'a str,
     pub(super) permissions: Arc<Permissions>,
     timeout: Duration,
@@ -62,12 +64,14 @@ pub(super) struct KeyspaceClient<'a> {
 impl<'a> KeyspaceClient<'a> {
     pub(super) fn new(
         service: &'a KvService,
+        redis: &'a Arc<RedisState>,
         keyspace: &'a str,
         permissions: Arc<Permissions>,
         timeout: Duration,
     ) -> Self {
         Self {
             service,
+            redis,
             keyspace,
             permissions,
             timeout,
@@ -87,7 +91,13 @@ impl<'a> KeyspaceClient<'a> {
         let permissions = Arc::clone(&self.permissions);
         Self {
             deadline: Instant::now() + time,
-            ..Self::new(self.service, self.keyspace, permissions, self.timeout)
+            ..Self::new(
+                self.service,
+                self.redis,
+                self.keyspace,
+                permissions,
+                self.timeout,
+            )
         }
     }
 
@@ -104,7 +114,7 @@ impl<'a> KeyspaceClient<'a> {
 
     /// Returns whether the cluster's feature level is at least `level`.
     pub(super) fn has_feature_level(&self, level: FeatureLevel) -> bool {
-        self.service.calls.shared.catalog().level >= level
+        self.service.calls.cluster.catalog().level >= level
     }
 
     /// Returns whether a transaction can read from this zone's replica, and validate that at its commit.

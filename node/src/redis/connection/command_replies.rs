@@ -38,13 +38,12 @@ impl RedisSession {
         let detail = message.split(", with args").next().unwrap_or_default();
         let detail: String = detail.chars().take(DETAIL_CHARS_MAX).collect();
 
-        let shared = &self.frontend.service.calls.shared;
+        let metrics = &self.frontend.service.calls.metrics;
         let keyspace = self.frontend.keyspace(self.database).unwrap_or_default();
-        shared
-            .metrics
-            .record_redis_rejection(keyspace, cause.reason);
-        shared
-            .redis_rejections
+        metrics.record_redis_rejection(keyspace, cause.reason);
+        self.frontend
+            .redis
+            .rejections
             .record(keyspace, cause, command, &detail);
     }
 }

@@ -48,7 +48,7 @@ impl RedisSession {
         &self,
         name: &[u8],
     ) -> Result<Option<Arc<RateLimit>>, Reply> {
-        let limits = &self.frontend.service.calls.shared.usage.rate_limits;
+        let limits = &self.frontend.service.calls.usage.rate_limits;
         let Some(limit) = limits.of(&self.principal).filter(|_| accesses_data(name)) else {
             return Ok(None);
         };
@@ -102,7 +102,7 @@ impl RedisSession {
         reply: &Reply,
         reply_bytes: usize,
     ) {
-        let shared = &self.frontend.service.calls.shared;
+        let calls = &self.frontend.service.calls;
         let keyspace = self.frontend.keyspace(self.database).unwrap_or_default();
         let load = Load {
             is_request: !command.name.eq_ignore_ascii_case(b"exec"),
@@ -110,14 +110,14 @@ impl RedisSession {
             bytes_out: reply_bytes,
             is_conflict: false,
         };
-        shared
+        calls
             .usage
             .sampler
             .offer(load, || self.sample(keyspace, command.keys));
 
         let duration = command.started.elapsed();
-        if duration >= shared.usage.slow_log.threshold
-            && let Some(keyspace) = shared.catalog().keyspace_named(keyspace)
+        if duration >= calls.usage.slow_log.threshold
+            && let Some(keyspace) = calls.cluster.catalog().keyspace_named(keyspace)
         {
             let request = TimedRequest {
                 source: &self.source,
@@ -132,12 +132,12 @@ impl RedisSession {
                     .map(|phases| phases.total())
                     .unwrap_or_default(),
             };
-            log_if_slow(shared, &request);
+            log_if_slow(&calls.cluster, &calls.usage, &request);
         }
     }
 
     fn sample(&self, keyspace: &str, keys: &[Bytes]) -> Option<Sample> {
-        let catalog = self.frontend.service.calls.shared.catalog();
+        let catalog = self.frontend.service.calls.cluster.catalog();
         let keyspace = catalog.keyspace_named(keyspace)?;
         let sharding = catalog.sharding(keyspace);
         Some(Sample {

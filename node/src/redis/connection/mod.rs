@@ -94,11 +94,9 @@ pub(super) async fn serve_connection(
     let writer_done = Notify::new();
     let command_loop = CommandLoop {
         rules: session.principal.watch_rules(),
-        store_validity: frontend.service.calls.shared.watch_store_validity(),
+        store_validity: frontend.service.calls.status.store.watch_validity(),
         input_account: frontend
             .service
-            .calls
-            .shared
             .client_buffers
             .open_account(session.remote.eviction.clone()),
         session,
@@ -287,7 +285,7 @@ impl CommandLoop<'_> {
             &self.input_account
         };
         let charge = (held > READ_BYTES_MAX).then(|| account.charge(held));
-        let buffers = &self.session.frontend.service.calls.shared.client_buffers;
+        let buffers = &self.session.frontend.service.client_buffers;
         let is_paused = charge.is_some() && buffers.is_full();
 
         let buffer = &mut self.parser.buffer;

@@ -81,8 +81,6 @@ impl RedisSession {
         let source = RequestSource::redis(&principal, remote.address, b"");
         let reply_account = frontend
             .service
-            .calls
-            .shared
             .client_buffers
             .open_account(remote.eviction.clone());
         let (id, replies) = (
@@ -126,6 +124,7 @@ impl RedisSession {
         let keyspace = self.frontend.keyspace(self.database).unwrap_or_default();
         KeyspaceClient::new(
             &self.frontend.service,
+            &self.frontend.redis,
             keyspace,
             self.principal.permissions(),
             self.frontend.keyspace_timeout(keyspace),
@@ -134,7 +133,7 @@ impl RedisSession {
 
     /// Records a transaction, or another command with several writes, for `WAIT`.
     pub(in crate::redis) fn record_writes(&mut self) {
-        let stamp_ms = self.frontend.service.calls.shared.clock.stamp_ms();
+        let stamp_ms = self.frontend.service.calls.cluster.clock.stamp_ms();
         LastWrite::record(&mut self.last_write, Some(LastWrite::several(stamp_ms)));
     }
 
@@ -315,8 +314,7 @@ impl RedisSession {
             StandaloneCommand::Reset,
         ];
         let spec = commands::lookup(&name);
-        let is_pre_auth = spec
-            .is_some_and(|spec| matches!(spec.handler, CommandHandler::Standalone(standalone) if pre_auth.contains(&standalone)));
+        let is_pre_auth = spec.is_some_and(|spec| matches!(spec.handler, CommandHandler::Standalone(standalone) if pre_auth.contains(&standalone)));
         if !is_pre_auth && !self.is_authenticated() {
             return Err(errors::not_logged_in());
         }

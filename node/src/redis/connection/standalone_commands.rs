@@ -138,6 +138,7 @@ impl RedisSession {
         for (flushed, name) in databases.into_iter().enumerate() {
             let backend = KeyspaceClient::new(
                 service,
+                &self.frontend.redis,
                 name,
                 self.principal.permissions(),
                 self.frontend.command_timeout(),

@@ -51,7 +51,7 @@ impl RedisSession {
         let ids = BTreeSet::from_iter(ids);
         let only_user = Viewer::new(
             &self.principal,
-            self.frontend.service.calls.shared.catalog(),
+            self.frontend.service.calls.cluster.catalog(),
         )
         .only_user;
 

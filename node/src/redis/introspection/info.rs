@@ -65,7 +65,7 @@ impl RedisSession {
     /// metrics.
     async fn keyspace_line(&self, database: usize) -> Option<String> {
         let (catalog, permissions) = (
-            self.frontend.service.calls.shared.catalog(),
+            self.frontend.service.calls.cluster.catalog(),
             self.principal.permissions(),
         );
         let resource =
@@ -90,6 +90,7 @@ impl RedisSession {
 async fn count(frontend: Arc<RedisFrontend>, database: usize) -> Option<KeyCounts> {
     let backend = KeyspaceClient::new(
         &frontend.service,
+        &frontend.redis,
         frontend.keyspace(database)?,
         Arc::new(Permissions::all().clone()),
         frontend.command_timeout(),
@@ -108,8 +109,8 @@ fn format_section(name: &str, lines: impl IntoIterator<Item = String>) -> String
 }
 
 fn server(frontend: &RedisFrontend) -> Vec<String> {
-    let (shared, seconds) = (
-        &frontend.service.calls.shared,
+    let (cluster, seconds) = (
+        &frontend.service.calls.cluster,
         frontend.started.elapsed().as_secs(),
     );
     vec![
@@ -120,8 +121,8 @@ fn server(frontend: &RedisFrontend) -> Vec<String> {
         format!("uptime_in_seconds:{seconds}"),
         format!("uptime_in_days:{}", seconds / 86_400),
         format!("meridian_version:{}", env!("CARGO_PKG_VERSION")),
-        format!("meridian_node:{}", shared.node_name),
-        format!("meridian_zone:{}", shared.zone_name),
+        format!("meridian_node:{}", cluster.local.name),
+        format!("meridian_zone:{}", cluster.local.zone_name),
     ]
 }
 
@@ -148,7 +149,7 @@ fn memory(frontend: &RedisFrontend) -> Vec<String> {
     });
     let queued = format!(
         "mem_clients_normal:{}",
-        frontend.service.calls.shared.client_buffers.used_bytes()
+        frontend.service.client_buffers.used_bytes()
     );
     used.chain([
         queued,
@@ -169,13 +170,7 @@ fn persistence(frontend: &RedisFrontend) -> Vec<String> {
 }
 
 fn stats(frontend: &RedisFrontend) -> Vec<String> {
-    let (channels, patterns) = frontend
-        .service
-        .calls
-        .shared
-        .pubsub
-        .subscriptions()
-        .topic_counts();
+    let (channels, patterns) = frontend.redis.pubsub.subscriptions().topic_counts();
     vec![
         format!(
             "total_connections_received:{}",

@@ -47,7 +47,7 @@ impl RedisSession {
                     .permissions()
                     .authorize(Permission::Admin, ProtectedResource::Cluster);
                 allowed.map_err(|error| errors::from_service(&error.into_wire()))?;
-                self.frontend.service.calls.shared.usage.slow_log.clear();
+                self.frontend.service.calls.usage.slow_log.clear();
                 Ok(Reply::OK)
             }
             [_, subcommand, ..] => Err(subcommand_error(
@@ -60,14 +60,14 @@ impl RedisSession {
     }
 
     fn slow_requests(&self, limit: u32) -> Vec<SlowRequest> {
-        let shared = &self.frontend.service.calls.shared;
-        let viewer = Viewer::new(&self.principal, shared.catalog());
+        let calls = &self.frontend.service.calls;
+        let viewer = Viewer::new(&self.principal, calls.cluster.catalog());
         let query = Some(pb::SlowLogRequest {
             limit,
             ..Default::default()
         });
 
-        let mut requests = shared.usage.slow_log.select(SlowLogRequest {
+        let mut requests = calls.usage.slow_log.select(SlowLogRequest {
             query,
             user: viewer.only_user.clone(),
         });

@@ -87,7 +87,8 @@ impl RedisSession {
 
     fn empty_subscriptions(&self) -> SessionSubscriptions {
         let listener = SubscriberHandle {
-            node: Arc::clone(&self.frontend.service.calls.shared),
+            cluster: Arc::clone(&self.frontend.service.calls.cluster),
+            redis: Arc::clone(&self.frontend.redis),
             replies: Arc::clone(&self.replies),
             login: Mutex::new((self.principal.clone(), self.protocol)),
         };
@@ -106,7 +107,7 @@ impl RedisSession {
         confirm: impl Fn(Reply, usize),
     ) -> Result<(), Reply> {
         self.authorize_subscriptions(topic, names)?;
-        let mut registry = subscriptions.listener.node.pubsub.subscriptions_mut();
+        let mut registry = subscriptions.listener.redis.pubsub.subscriptions_mut();
         if !registry.has_capacity(topic, names) {
             return Err(errors::too_large(format!(
                 "this would exceed the node's limit of {SUBSCRIPTIONS_MAX} subscriptions or {PATTERNS_MAX} patterns; no \
@@ -156,7 +157,7 @@ impl RedisSession {
     /// has left the cluster. Without the error, the client would assume that its channels merely
     /// have no messages.
     pub(in crate::redis) fn recheck_subscriptions(&self) -> ControlFlow<()> {
-        if let Some(reason) = self.frontend.service.calls.shared.invalid_store_reason() {
+        if let Some(reason) = self.frontend.service.calls.status.store.invalid_reason() {
             self.send_reply(&Reply::error(format!("UNAVAILABLE {reason}")));
             return ControlFlow::Break(());
         }
@@ -258,7 +259,7 @@ impl RedisSession {
             .into_values()
             .flat_map(|response| response.subscriptions);
         let mut counts = BTreeMap::new();
-        for entry in remote.chain(calls.shared.pubsub.subscriptions().list(request)) {
+        for entry in remote.chain(self.frontend.redis.pubsub.subscriptions().list(request)) {
             *counts.entry(entry.name).or_default() += entry.subscribers;
         }
         counts
@@ -289,7 +290,7 @@ fn unsubscribe(
     for name in removed {
         subscriptions
             .listener
-            .node
+            .redis
             .pubsub
             .subscriptions_mut()
             .remove(&name, subscriptions.id);

@@ -20,7 +20,7 @@ use crate::service::KvService;
 /// pub/sub.
 pub(super) fn check_available(service: &KvService) -> Result<(), Reply> {
     service.admit().map_err(to_reply)?;
-    if service.calls.shared.catalog().level < FeatureLevel::PUBSUB {
+    if service.calls.cluster.catalog().level < FeatureLevel::PUBSUB {
         return Err(Reply::error(
             "UNAVAILABLE pub/sub is not available yet. In a new cluster, wait until all nodes have started. After an upgrade, run: kv \
              upgrade finish",
@@ -44,7 +44,7 @@ pub(super) fn authorize(
             "channel name or pattern is longer than the limit of {CHANNEL_BYTES_MAX} bytes"
         )));
     }
-    let catalog = service.calls.shared.catalog();
+    let catalog = service.calls.cluster.catalog();
     let authorized = match (catalog.keyspace_named(keyspace), topic) {
         (None, _) => permissions.authorize_keyspace(&catalog, permission, keyspace),
         (Some(keyspace), TopicKind::Channel) => {

@@ -15,6 +15,7 @@ use super::permissions;
 use crate::access::Permissions;
 use crate::redis::backend::KeyspaceClient;
 use crate::redis::protocol::reply::Reply;
+use crate::redis_state::RedisState;
 use crate::redis_state::pubsub::{TopicKind, size_bytes};
 use crate::service::KvService;
 
@@ -27,6 +28,7 @@ const CONGESTION_POLL_INTERVAL: Duration = Duration::from_millis(2);
 #[derive(Debug)]
 pub(in crate::redis) struct Publisher {
     service: KvService,
+    redis: Arc<RedisState>,
     keyspace: String,
     permissions: Arc<Permissions>,
     messages: Vec<Published>,
@@ -37,6 +39,7 @@ impl Publisher {
     pub(in crate::redis) fn new(backend: &KeyspaceClient<'_>) -> Self {
         Self {
             service: backend.service.clone(),
+            redis: Arc::clone(backend.redis),
             keyspace: backend.keyspace.to_owned(),
             permissions: Arc::clone(&backend.permissions),
             messages: Vec::new(),
@@ -71,7 +74,7 @@ impl Publisher {
         };
         self.bytes += size_bytes(&message);
         self.messages.push(message);
-        let channels = &self.service.calls.shared.pubsub;
+        let channels = &self.redis.pubsub;
         Ok(Reply::count(
             channels.subscriptions().count_matching(channel),
         ))
@@ -96,7 +99,7 @@ pub(in crate::redis) async fn send_messages(backend: &KeyspaceClient<'_>, messag
             sleep(CONGESTION_POLL_INTERVAL).await;
         }
         calls.links.publish(message);
-        calls.shared.pubsub.subscriptions().deliver(message);
+        backend.redis.pubsub.subscriptions().deliver(message);
         tokio::task::consume_budget().await;
     }
 }

@@ -9,9 +9,10 @@ use meridian_proto::peer::v1::Published;
 use parking_lot::{Mutex, MutexGuard};
 
 use crate::access::{Principal, ProtectedResource};
-use crate::node_state::NodeState;
+use crate::cluster::ClusterState;
 use crate::redis::connection::reply_queue::ReplyQueue;
 use crate::redis::protocol::reply::{Reply, RespVersion};
+use crate::redis_state::RedisState;
 use crate::redis_state::pubsub::{Subscriber, TopicKind};
 
 /// The channels and patterns that one connection is subscribed to. Dropping this value removes the
@@ -27,7 +28,7 @@ pub(in crate::redis) struct SessionSubscriptions {
 
 impl Drop for SessionSubscriptions {
     fn drop(&mut self) {
-        let mut registry = self.listener.node.pubsub.subscriptions_mut();
+        let mut registry = self.listener.redis.pubsub.subscriptions_mut();
         for name in self.names.keys() {
             registry.remove(name, self.id);
         }
@@ -36,7 +37,8 @@ impl Drop for SessionSubscriptions {
 
 /// The handle through which publishers deliver messages to a connection.
 pub(super) struct SubscriberHandle {
-    pub(super) node: Arc<NodeState>,
+    pub(super) cluster: Arc<ClusterState>,
+    pub(super) redis: Arc<RedisState>,
     pub(super) replies: Arc<ReplyQueue>,
     pub(super) login: Mutex<(Principal, RespVersion)>,
 }
@@ -57,7 +59,7 @@ impl SubscriberHandle {
     fn can_receive(&self, principal: &Principal, message: &Published) -> bool {
         let permissions = principal.permissions();
         let can_read = |resource| permissions.find_grant(Permission::Read, resource).is_some();
-        let catalog = self.node.catalog();
+        let catalog = self.cluster.catalog();
         can_read(ProtectedResource::Cluster)
             || catalog
                 .keyspace_named(&message.keyspace)

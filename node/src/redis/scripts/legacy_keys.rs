@@ -37,13 +37,14 @@ impl RedisFrontend {
     /// Returns a handle with full permissions for each Redis database (keyspace) that accepts
     /// writes in this zone. Scripts that are stored as keys are written to the first one.
     fn writable_databases(&self) -> impl Iterator<Item = KeyspaceClient<'_>> {
-        let service = &self.service;
+        let (service, redis) = (&self.service, &self.redis);
         let names = self.databases.iter();
         let writable =
             names.filter(|name| service.zone_count(name) > 0 && !service.is_mirrored(name));
         writable.map(|name| {
             KeyspaceClient::new(
                 service,
+                redis,
                 name,
                 Arc::new(Permissions::all().clone()),
                 self.command_timeout(),

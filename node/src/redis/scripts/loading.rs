@@ -14,7 +14,7 @@ use crate::redis_state::script_files::script_name;
 
 impl RedisFrontend {
     pub(super) fn cached_script(&self, name: &str) -> Option<Arc<Script>> {
-        let flushes = self.service.calls.shared.script_files.flush_count();
+        let flushes = self.redis.script_files.flush_count();
         self.scripts.cache.find(name, flushes)
     }
 

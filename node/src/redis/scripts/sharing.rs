@@ -27,7 +27,7 @@ impl RedisFrontend {
     /// Returns whether the cluster has been upgraded far enough that all nodes store scripts in
     /// files rather than as keys.
     pub(super) fn has_script_files(&self) -> bool {
-        self.service.calls.shared.catalog().level >= FeatureLevel::SCRIPT_FILES
+        self.service.calls.cluster.catalog().level >= FeatureLevel::SCRIPT_FILES
     }
 
     /// Stores a script on this node and on the reachable peers. Returns whether this node has
@@ -45,7 +45,7 @@ impl RedisFrontend {
                 );
             }
         };
-        let files = &self.service.calls.shared.script_files;
+        let files = &self.redis.script_files;
         let (stored, ()) = tokio::join!(files.execute(action.clone()), to_peers);
         stored
             .inspect_err(|error| self.log_script_file_error(error))
@@ -55,7 +55,7 @@ impl RedisFrontend {
     /// Returns the source of the script `name`, if this node or a reachable peer has it.
     pub(super) async fn find_script(&self, name: &str) -> Option<Bytes> {
         let action = Action::Fetch(name.to_owned());
-        let files = &self.service.calls.shared.script_files;
+        let files = &self.redis.script_files;
         match files.execute(action.clone()).await {
             Ok(Some(text)) => return Some(text),
             Ok(None) => {}
@@ -78,12 +78,7 @@ impl RedisFrontend {
     pub(super) async fn flush_scripts(&self) -> Result<(), Reply> {
         self.delete_script_keys().await?;
         self.send_to_peers(&Action::Flush(true), FETCH_WAIT).await;
-        let flushed = self
-            .service
-            .calls
-            .shared
-            .script_files
-            .execute(Action::Flush(true));
+        let flushed = self.redis.script_files.execute(Action::Flush(true));
         let failed =
             |error| Reply::error(format!("UNKNOWN cannot delete the script files: {error}"));
         flushed.await.map(drop).map_err(failed)

@@ -96,35 +96,35 @@ impl KeyspaceClient<'_> {
     /// is not directly reachable.
     pub(super) fn sequencer(&self) -> Option<NodeId> {
         let (calls, shard) = (&self.service.calls, ShardId(0));
-        let (shared, catalog) = (&calls.shared, calls.shared.catalog());
+        let (cluster, catalog) = (&calls.cluster, calls.cluster.catalog());
         if catalog.level < FeatureLevel::REDIS_FORWARDING || self.service.is_mirrored(self.keyspace)
         {
             return None;
         }
 
         let keyspace = catalog.keyspace_named(self.keyspace)?.id;
-        let group = catalog.serving_group(keyspace, shard, shared.zone)?;
+        let group = catalog.serving_group(keyspace, shard, cluster.local.zone)?;
         let mut voters = group.voters.iter().map(|voter| voter.node());
         let is_near = |node: &NodeId| {
             catalog
                 .nodes
                 .get(node)
-                .is_some_and(|record| record.zone == shared.zone)
+                .is_some_and(|record| record.zone == cluster.local.zone)
         };
-        let target = if voters.clone().any(|node| node == shared.node) {
-            shared.leader_of(keyspace, shard)?
+        let target = if voters.clone().any(|node| node == cluster.local.id) {
+            cluster.leader_of(keyspace, shard)?
         } else {
             voters.find(is_near)?
         };
-        (target != shared.node && calls.links.is_responsive(target)).then_some(target)
+        (target != cluster.local.id && calls.links.is_responsive(target)).then_some(target)
     }
 
     /// Returns once `target` has missed a heartbeat, or has had the time to queue and to run a transaction.
     async fn wait_for_silence(&self, target: NodeId) {
         let calls = &self.service.calls;
         let run_time_max = 3 * self.timeout() + REDIS_EXTRA_TIME_MAX;
-        let deadline = Instant::now() + run_time_max + calls.shared.round_trips.longest();
-        while Instant::now() < deadline && !calls.shared.reachability.is_overdue(target) {
+        let deadline = Instant::now() + run_time_max + calls.cluster.round_trips.longest();
+        while Instant::now() < deadline && !calls.cluster.reachability.is_overdue(target) {
             sleep(LIVENESS_INTERVAL).await;
         }
     }

@@ -11,13 +11,13 @@ use super::outcome::TxnOutcome;
 use super::steps::TxnStep;
 use crate::access::Permissions;
 use crate::links::RedisHandler;
-use crate::node_state::NodeState;
 use crate::redis::RedisFrontend;
 use crate::redis::backend::KeyspaceClient;
 use crate::redis::protocol::reply::{Reply, RespVersion};
+use crate::status::lifecycle::Lifecycle;
 
 /// Counts a transaction as in flight until it is dropped, so that a shutdown waits for it.
-struct InFlight<'a>(&'a NodeState);
+struct InFlight<'a>(&'a Lifecycle);
 
 impl Drop for InFlight<'_> {
     fn drop(&mut self) {
@@ -48,10 +48,10 @@ impl RedisFrontend {
             return None;
         }
 
-        let shared = &self.service.calls.shared;
-        shared.add_in_flight(1);
-        let _in_flight = InFlight(shared);
-        if shared.fault().is_some() {
+        let calls = &self.service.calls;
+        calls.status.lifecycle.add_in_flight(1);
+        let _in_flight = InFlight(&calls.status.lifecycle);
+        if calls.status.fault().is_some() {
             return None;
         }
 
@@ -72,6 +72,7 @@ impl RedisFrontend {
         let timeout = Duration::from_millis(request.timeout_ms.into());
         let backend = KeyspaceClient::new(
             &self.service,
+            &self.redis,
             &request.keyspace,
             Arc::new(permissions),
             timeout,

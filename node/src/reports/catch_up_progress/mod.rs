@@ -11,6 +11,7 @@ use meridian_core::catalog::Catalog;
 use meridian_core::ids::{GroupId, KeyspaceId};
 use meridian_proto::admin::v1 as pb;
 use meridian_storage::Engine;
+use tokio::sync::watch;
 
 use crate::core_client::{CoreClient, millis};
 use crate::support::task::{AbortOnDrop, read_blocking};
@@ -18,12 +19,23 @@ use tracker::{Progress, ProgressTracker};
 
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(2);
 
+/// The latest progress of each catch-up.
+pub(crate) type CatchUpReports = watch::Sender<Vec<pb::CatchUp>>;
+
 /// Starts the task that publishes the progress. It runs until the returned handle is dropped.
-pub(crate) fn spawn(calls: &Arc<CoreClient>, engine: &Arc<dyn Engine>) -> AbortOnDrop {
-    AbortOnDrop(tokio::spawn(poll(Arc::clone(calls), Arc::clone(engine))))
+pub(crate) fn spawn(
+    calls: &Arc<CoreClient>,
+    engine: &Arc<dyn Engine>,
+    latest: CatchUpReports,
+) -> AbortOnDrop {
+    AbortOnDrop(tokio::spawn(poll(
+        Arc::clone(calls),
+        Arc::clone(engine),
+        latest,
+    )))
 }
 
-async fn poll(calls: Arc<CoreClient>, engine: Arc<dyn Engine>) {
+async fn poll(calls: Arc<CoreClient>, engine: Arc<dyn Engine>, latest: CatchUpReports) {
     let (mut tracker, started) = (ProgressTracker::default(), Instant::now());
     loop {
         tokio::time::sleep(SAMPLE_INTERVAL).await;
@@ -43,11 +55,11 @@ async fn poll(calls: Arc<CoreClient>, engine: Arc<dyn Engine>) {
             estimate_copies(&mut tracker, &engine, &catch_ups, now_ms).await;
         }
 
-        let catalog = calls.shared.catalog();
+        let catalog = calls.cluster.catalog();
         let reports = tracker
             .reports()
             .filter_map(|progress| to_wire(&catalog, &progress));
-        calls.shared.catch_ups.send_replace(reports.collect());
+        latest.send_replace(reports.collect());
     }
 }
 

@@ -151,8 +151,8 @@ impl AdminService {
         expects_hash_tags: bool,
         (authorized, timeout): AdminCtx,
     ) -> Result<pb::ChangedResponse, ApiError> {
-        let (catalog, accepts_large_maps) = (self.calls.shared.catalog(), request.large_maps);
-        let scope = find_scope(&self.calls.shared, &catalog, &request.keyspace)?;
+        let (catalog, accepts_large_maps) = (self.calls.cluster.catalog(), request.large_maps);
+        let scope = find_scope(&self.calls, &catalog, &request.keyspace)?;
         check_hash_tags_expected(&scope, expects_hash_tags)?;
         let shard = ShardId(request.shard.saturating_as::<u16>());
         let call = if request.stale {
@@ -204,8 +204,8 @@ impl AdminService {
     }
 
     fn keyspace_shards(&self, name: &str) -> Result<(KeyspaceId, u16), ApiError> {
-        let catalog = self.calls.shared.catalog();
-        let scope = find_scope(&self.calls.shared, &catalog, name)?;
+        let catalog = self.calls.cluster.catalog();
+        let scope = find_scope(&self.calls, &catalog, name)?;
         Ok((scope.keyspace.id, scope.keyspace.shards))
     }
 
@@ -215,7 +215,7 @@ impl AdminService {
         (authorized, timeout): AdminCtx,
     ) -> Result<pb::RestoreBeginResponse, ApiError> {
         let has_hash_tags = take_hash_tags_suffix(&mut request.name);
-        let catalog = self.calls.shared.catalog();
+        let catalog = self.calls.cluster.catalog();
         let settings =
             settings_from_wire(&catalog, ConflictPolicy::default(), request.policy.as_ref())?;
         let shards = Some(request.shards).filter(|shards| *shards > 0);
@@ -223,7 +223,7 @@ impl AdminService {
             name: request.name,
             shards: shards.map(SaturatingAs::saturating_as::<u16>),
             policy: keyspace_policy::from_wire(&catalog, "", request.policy)?,
-            local_zone: self.calls.shared.zone,
+            local_zone: self.calls.cluster.local.zone,
         };
 
         let begin =
@@ -251,7 +251,7 @@ impl AdminService {
         request: pb::RestoreWriteRequest,
         (authorized, timeout): AdminCtx,
     ) -> Result<RestoreProgress, ApiError> {
-        let restored = convert::restored_from_wire(&self.calls.shared.catalog(), request)?;
+        let restored = convert::restored_from_wire(&self.calls.cluster.catalog(), request)?;
         let call = CoreCall {
             kind: RequestKind::Admin,
             keyspace: restored.keyspace,

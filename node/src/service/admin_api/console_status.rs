@@ -34,7 +34,7 @@ impl AdminService {
         let status = self.current_status(TIMEOUT).await.encode_to_vec().into();
         let contacts = self
             .calls
-            .shared
+            .cluster
             .reachability
             .last_contact_ages()
             .into_iter();
@@ -55,7 +55,7 @@ impl AdminService {
         let groups = self.calls.group_statuses(TIMEOUT).await.unwrap_or_default();
         let led = groups.iter().filter(|group| group.is_leader);
         let led = led.map(|group| (group.group.keyspace, group.counts));
-        sum_by_lineage(&self.calls.shared.catalog(), led)
+        sum_by_lineage(&self.calls.cluster.catalog(), led)
     }
 }
 

@@ -163,7 +163,7 @@ impl AdminService {
 
     fn fault_injector(&self) -> Result<&FaultInjector, ApiError> {
         if self.faults_enabled {
-            Ok(&self.calls.links.faults)
+            Ok(self.calls.links.faults())
         } else {
             Err(ApiError::faults_disabled())
         }

@@ -21,11 +21,11 @@ impl AdminService {
         request: pb::KeyspaceUnlockRequest,
         (authorized, timeout): AdminCtx,
     ) -> Result<Vec<String>, ApiError> {
-        let zone = optional_zone_id(&self.calls.shared.catalog(), &request.zone)?;
+        let zone = optional_zone_id(&self.calls.cluster.catalog(), &request.zone)?;
         let alter = KeyspaceAlter {
             name: request.name.clone(),
             request: AlterAction::FreeLeases { zone },
-            local_zone: self.calls.shared.zone,
+            local_zone: self.calls.cluster.local.zone,
         };
         let call = control_call(Request::from(alter), authorized);
         let result = self.calls.call(call, timeout).await;

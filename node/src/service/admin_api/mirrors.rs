@@ -20,8 +20,8 @@ impl AdminService {
         request: &pb::MirrorRequest,
         (authorized, timeout): AdminCtx,
     ) -> Result<pb::MirrorResponse, ApiError> {
-        let catalog = self.calls.shared.catalog();
-        let keyspace = find_keyspace(&self.calls.shared, &catalog, &request.keyspace)?.id;
+        let catalog = self.calls.cluster.catalog();
+        let keyspace = find_keyspace(&self.calls, &catalog, &request.keyspace)?.id;
         let call = CoreCall {
             kind: RequestKind::Admin,
             keyspace,

@@ -97,7 +97,7 @@ impl AdminService {
         (authorized, timeout): AdminCtx,
     ) -> Result<pb::Keyspace, ApiError> {
         let has_hash_tags = take_hash_tags_suffix(&mut request.name);
-        let catalog = self.calls.shared.catalog();
+        let catalog = self.calls.cluster.catalog();
         let mut settings =
             settings_from_wire(&catalog, ConflictPolicy::default(), request.policy.as_ref())?;
         // Nodes of earlier releases do not understand a request that names a conflict policy.
@@ -114,7 +114,7 @@ impl AdminService {
             name: request.name,
             shards,
             policy,
-            local_zone: self.calls.shared.zone,
+            local_zone: self.calls.cluster.local.zone,
         };
         let change = KeyspaceChange::create(create)
             .with_settings(settings)
@@ -132,12 +132,12 @@ impl AdminService {
         request: pb::KeyspaceAlterRequest,
         (authorized, timeout): AdminCtx,
     ) -> Result<pb::Keyspace, ApiError> {
-        let catalog = self.calls.shared.catalog();
+        let catalog = self.calls.cluster.catalog();
         let policy = request.policy.clone();
         let alter = KeyspaceAlter {
             request: keyspace_policy::alter_from_wire(&catalog, &request)?,
             name: request.name,
-            local_zone: self.calls.shared.zone,
+            local_zone: self.calls.cluster.local.zone,
         };
         let keyspace = catalog.keyspace_named(&alter.name);
         let current = keyspace.map(|keyspace| catalog.conflict_policy(keyspace));
@@ -211,7 +211,7 @@ impl AdminService {
         timeout: Duration,
         is_applied: impl Fn(&Catalog) -> bool,
     ) -> Result<Arc<Catalog>, ApiError> {
-        let mut catalogs = self.calls.shared.watch_catalog();
+        let mut catalogs = self.calls.cluster.watch_catalog();
         let applied = catalogs.wait_for(|catalog| is_applied(catalog));
         match tokio::time::timeout(timeout, applied).await {
             Ok(Ok(catalog)) => Ok(Arc::clone(&catalog)),
@@ -230,7 +230,7 @@ impl AdminService {
         );
         let result = self.calls.call(call, timeout).await;
         result.map_err(ApiError::from_core)?;
-        let supported = self.calls.shared.announcement.level;
+        let supported = self.calls.cluster.local.announcement.level;
         let upgraded = self
             .await_catalog(timeout, |catalog| catalog.level >= supported)
             .await?;
@@ -245,10 +245,10 @@ impl AdminService {
         permission: Permission,
         keyspace: &str,
     ) -> Result<AdminCtx, Status> {
-        let catalog = self.calls.shared.catalog();
+        let catalog = self.calls.cluster.catalog();
         let authorized = permissions_of(request)
             .authorize_keyspace(&catalog, permission, keyspace)
-            .map_err(|error| lookup_error(&self.calls.shared, keyspace, error));
+            .map_err(|error| lookup_error(&self.calls, keyspace, error));
         Ok((
             authorized.map_err(to_status)?,
             call_timeout(request.metadata()),
@@ -256,10 +256,10 @@ impl AdminService {
     }
 
     fn current_topology(&self) -> pb::TopologyResponse {
-        let shared = &self.calls.shared;
-        let catalog = shared.catalog();
+        let cluster = &self.calls.cluster;
+        let catalog = cluster.catalog();
         let zone = |id| catalog.zones.get(&id).cloned().unwrap_or_default();
-        let leaders = shared.leaders().into_iter().filter_map(|(group, leader)| {
+        let leaders = cluster.leaders().into_iter().filter_map(|(group, leader)| {
             Some(pb::LeaderHint {
                 keyspace: catalog.keyspaces.get(&group.keyspace)?.name.clone(),
                 shard: u32::from(group.shard.0),
@@ -269,7 +269,7 @@ impl AdminService {
             })
         });
         let mut topology = pb::TopologyResponse {
-            cluster: shared.cluster.clone(),
+            cluster: cluster.name.clone(),
             cluster_id: if catalog.revision > 0 {
                 format!("{:032x}", catalog.cluster_id)
             } else {
@@ -285,7 +285,11 @@ impl AdminService {
                     zone: zone(node.zone),
                     addr: node.addr.clone(),
                     peer_addr: node.peer_addr.clone(),
-                    metrics_addr: shared.metrics_addrs.get(&id.0).cloned().unwrap_or_default(),
+                    metrics_addr: cluster
+                        .metrics_addrs
+                        .get(&id.0)
+                        .cloned()
+                        .unwrap_or_default(),
                     replicas: replica_count(&catalog, *id),
                     draining: catalog.members.draining.contains(id),
                     awaited: node.is_pending_join(),
@@ -295,8 +299,8 @@ impl AdminService {
                 .collect(),
             keyspaces: keyspaces_to_wire(&catalog),
             leaders: Vec::new(),
-            zone: shared.zone_name.clone(),
-            node: shared.node_name.clone(),
+            zone: cluster.local.zone_name.clone(),
+            node: cluster.local.name.clone(),
             moving: saturating_u32(meridian_core::remaining_moves(&catalog)),
             dead_after_ms: node_failures::dead_after_ms(&catalog),
         };
@@ -351,7 +355,7 @@ impl Admin for AdminService {
         &self,
         request: Request<pb::TopologyRequest>,
     ) -> Result<Response<pb::TopologyResponse>, Status> {
-        if !self.calls.shared.is_member() {
+        if !self.calls.status.is_member() {
             // Fail the call, so that the client tries another endpoint, which may know the cluster.
             return Err(to_status(ApiError::not_admitted(
                 self.calls.links.join_wait_reason(),
@@ -405,8 +409,8 @@ impl Admin for AdminService {
         request: Request<pb::KeyspaceShowRequest>,
     ) -> Result<Response<pb::KeyspaceShowResponse>, Status> {
         let name = request.into_inner().name;
-        let catalog = self.calls.shared.catalog();
-        let keyspace = find_keyspace(&self.calls.shared, &catalog, &name).map_err(to_status)?;
+        let catalog = self.calls.cluster.catalog();
+        let keyspace = find_keyspace(&self.calls, &catalog, &name).map_err(to_status)?;
         Ok(Response::new(pb::KeyspaceShowResponse {
             keyspace: Some(keyspace_to_wire(&catalog, keyspace)),
         }))
@@ -416,7 +420,7 @@ impl Admin for AdminService {
         &self,
         _request: Request<pb::KeyspaceListRequest>,
     ) -> Result<Response<pb::KeyspaceListResponse>, Status> {
-        let catalog = self.calls.shared.catalog();
+        let catalog = self.calls.cluster.catalog();
         let keyspaces = keyspaces_to_wire(&catalog);
         Ok(Response::new(pb::KeyspaceListResponse { keyspaces }))
     }

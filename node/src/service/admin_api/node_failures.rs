@@ -48,7 +48,7 @@ pub(super) fn dead_after_ms(catalog: &Catalog) -> u64 {
 impl AdminService {
     fn hold_for(&self, ms: u64, ends_after_restart: bool) -> MaintenanceHold {
         MaintenanceHold {
-            until_ms: self.calls.shared.clock.now().wall_ms.saturating_add(ms),
+            until_ms: self.calls.cluster.clock.now().wall_ms.saturating_add(ms),
             ends_after_restart,
         }
     }
@@ -74,16 +74,17 @@ impl AdminService {
         &self,
         (authorized, timeout): AdminCtx,
     ) -> Result<(), ApiError> {
-        let shared = &self.calls.shared;
-        let catalog = shared.catalog();
+        let cluster = &self.calls.cluster;
+        let catalog = cluster.catalog();
         let is_alone = catalog
-            .live_nodes(shared.zone)
-            .all(|node| node == shared.node);
-        if is_alone || dead_after_ms(&catalog) == 0 || held_until_ms(&catalog, shared.node) > 0 {
+            .live_nodes(cluster.local.zone)
+            .all(|node| node == cluster.local.id);
+        if is_alone || dead_after_ms(&catalog) == 0 || held_until_ms(&catalog, cluster.local.id) > 0
+        {
             return Ok(());
         }
         let change = NodeRequest::Hold {
-            name: shared.node_name.clone(),
+            name: cluster.local.name.clone(),
             hold: Some(self.hold_for(RESTART_HOLD_MS, true)),
         };
         let timeout = (timeout / 2).min(RESTART_HOLD_TIMEOUT);

@@ -56,7 +56,7 @@ impl AdminService {
         change: NodeRequest,
         (authorized, timeout): AdminCtx,
     ) -> Result<CoreResponse, ApiError> {
-        let before = self.calls.shared.catalog().revision;
+        let before = self.calls.cluster.catalog().revision;
         let is_removal = matches!(change, NodeRequest::ZoneRemove { .. });
         let result = self
             .send_node_request(&change, (authorized, timeout))
@@ -93,7 +93,7 @@ impl AdminService {
         ctx: AdminCtx,
     ) -> Result<CoreResponse, ApiError> {
         let request = CoreRequest::from(change.clone());
-        let mut validity = self.calls.shared.watch_store_validity();
+        let mut validity = self.calls.status.store.watch_validity();
         let result = tokio::select! {
             result = catalog_change::send(&self.calls, &request, Resend::AfterTimeout, ctx) => result,
             _ = validity.wait_for(|found| *found == REMOVED) => return Err(ApiError::no_response(None)),
@@ -119,7 +119,7 @@ impl AdminService {
         Ok(NodeRequest::Add(NodeAdd {
             id: Some(NodeId(request.id)).filter(|id| id.0 > 0),
             name: request.name,
-            zone: zone_id_by_name(&self.calls.shared.catalog(), &request.zone)?,
+            zone: zone_id_by_name(&self.calls.cluster.catalog(), &request.zone)?,
             addr: checked_address("addr", request.addr)?,
             peer_addr: checked_address("peer_addr", request.peer_addr)?,
         }))
@@ -252,11 +252,11 @@ impl Nodes for AdminService {
         request: Request<pb::ScrubRequest>,
     ) -> Result<Response<pb::ScrubStatus>, Status> {
         authorize_operator(&request)?;
-        let shared = &self.calls.shared;
+        let calls = &self.calls;
         if request.get_ref().start {
-            shared.scrub.start(shared.clock.now().wall_ms);
+            calls.status.scrub.start(calls.cluster.clock.now().wall_ms);
         }
-        Ok(Response::new(shared.scrub_status()))
+        Ok(Response::new(calls.status.scrub_status()))
     }
 
     async fn rebuild(
@@ -264,18 +264,19 @@ impl Nodes for AdminService {
         request: Request<pb::NodeRebuildRequest>,
     ) -> Result<Response<pb::NodeRebuildResponse>, Status> {
         authorize_operator(&request)?;
-        let shared = &self.calls.shared;
-        if !shared.scrub_status().rebuilding {
+        let calls = &self.calls;
+        if !calls.status.scrub_status().rebuilding {
             let checked =
-                crate::rebuild::check(&self.calls, shared.node, RebuildCause::Operator).await;
+                crate::rebuild::check(&self.calls, calls.cluster.local.id, RebuildCause::Operator)
+                    .await;
             checked.map_err(|obstacle| {
                 let message = format!(
                     "node {} cannot be rebuilt now: {obstacle}",
-                    shared.node_name
+                    calls.cluster.local.name
                 );
                 to_status(ApiError::invalid("INVALID_ARGUMENT", message))
             })?;
-            shared.rebuild.request();
+            calls.status.rebuild.request();
         }
         Ok(Response::new(pb::NodeRebuildResponse {}))
     }
@@ -289,10 +290,12 @@ impl Nodes for AdminService {
         let name = request.name;
         let change = NodeRequest::Remove { name: name.clone() };
         let result = self.change_node(change, ctx).await;
-        let shared = &self.calls.shared;
-        let is_removed = *shared.watch_store_validity().borrow() == REMOVED;
-        if result.is_err() && is_removed && name == shared.node_name {
-            return Ok(Response::new(pb::NodeResponse { id: shared.node.0 }));
+        let calls = &self.calls;
+        let is_removed = *calls.status.store.watch_validity().borrow() == REMOVED;
+        if result.is_err() && is_removed && name == calls.cluster.local.name {
+            return Ok(Response::new(pb::NodeResponse {
+                id: calls.cluster.local.id.0,
+            }));
         }
         result
     }
@@ -392,19 +395,21 @@ impl Nodes for AdminService {
         request: Request<pb::NodeRestRequest>,
     ) -> Result<Response<pb::NodeRestResponse>, Status> {
         let ctx = authorize_operator(&request)?;
-        let shared = &self.calls.shared;
-        shared.prepare_restart();
+        let calls = &self.calls;
+        calls.status.lifecycle.prepare_restart();
         self.calls.publish_condition();
         let hold_error = self.hold_for_restart(ctx).await.err().map(to_status);
-        let leaders = shared.leaders();
-        let led_here = leaders.values().filter(|leader| leader.node == shared.node);
+        let leaders = calls.cluster.leaders();
+        let led_here = leaders
+            .values()
+            .filter(|leader| leader.node == calls.cluster.local.id);
         let led = led_here.count().saturating_as::<u32>();
-        let catalog = shared.catalog();
-        let required = catalog.groups_requiring(shared.node).count();
+        let catalog = calls.cluster.catalog();
+        let required = catalog.groups_requiring(calls.cluster.local.id).count();
         let required = required.saturating_as::<u32>();
-        let mut others = catalog.live_nodes(shared.zone);
-        let can_move =
-            catalog.supports_membership_changes() && others.any(|node| node != shared.node);
+        let mut others = catalog.live_nodes(calls.cluster.local.zone);
+        let can_move = catalog.supports_membership_changes()
+            && others.any(|node| node != calls.cluster.local.id);
         Ok(Response::new(pb::NodeRestResponse {
             led,
             hold_error: hold_error.map_or_else(String::new, |error| error.message().to_owned()),

@@ -41,9 +41,9 @@ impl AdminService {
             nodes: request.lost_nodes.into_iter().collect(),
         };
         let accepted_plan = Some(request.accepted_plan).filter(|id| !id.is_empty());
-        let shared = &self.calls.shared;
+        let cluster = &self.calls.cluster;
         let mut coordinator =
-            RecoveryCoordinator::new(shared.node, shared.catalog(), lost, accepted_plan);
+            RecoveryCoordinator::new(cluster.local.id, cluster.catalog(), lost, accepted_plan);
         loop {
             let obstacle = match coordinator
                 .advance()

@@ -25,8 +25,8 @@ impl AdminService {
         request: pb::ReturnedRequest,
         (authorized, timeout): AdminCtx,
     ) -> Result<pb::ReturnedResponse, ApiError> {
-        let catalog = self.calls.shared.catalog();
-        let keyspace = find_keyspace(&self.calls.shared, &catalog, &request.keyspace)?;
+        let catalog = self.calls.cluster.catalog();
+        let keyspace = find_keyspace(&self.calls, &catalog, &request.keyspace)?;
         let shard = u16::try_from(request.shard).map(ShardId);
         let shard = shard.ok().filter(|shard| shard.0 < keyspace.shards);
         let Some(shard) = shard else {

@@ -64,7 +64,7 @@ impl AdminService {
         name: &str,
         timeout: Duration,
     ) -> Result<(), ApiError> {
-        let catalog = self.calls.shared.catalog();
+        let catalog = self.calls.cluster.catalog();
         let survey = self
             .survey_space(catalog.keyspaces.keys().copied().collect(), timeout)
             .await;
@@ -81,20 +81,25 @@ impl AdminService {
     }
 
     async fn survey_space(&self, keyspaces: Vec<KeyspaceId>, timeout: Duration) -> SpaceSurvey {
-        let shared = &self.calls.shared;
+        let calls = &self.calls;
         let timeout = REPORT_TIMEOUT.min(timeout / TIMEOUT_DIVISOR);
         let request = SpaceRequest {
             keyspaces: keyspaces.iter().map(|keyspace| keyspace.0).collect(),
         };
 
-        let own = space::measure(shared, &self.engine.0, request.clone());
+        let own = space::measure(
+            &calls.status,
+            &calls.metrics,
+            &self.engine.0,
+            request.clone(),
+        );
         let peers = self.calls.links.call_all_peers(timeout, |mut peer| {
             let request = request.clone();
             async move { peer.space(request).await }
         });
         let (own, mut reports) = tokio::join!(tokio::time::timeout(timeout, own), Box::pin(peers));
         if let Ok(Ok(own)) = own {
-            reports.insert(shared.node, own);
+            reports.insert(calls.cluster.local.id, own);
         }
         SpaceSurvey { keyspaces, reports }
     }

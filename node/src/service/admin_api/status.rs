@@ -12,9 +12,10 @@ use meridian_core::ids::KeyspaceId;
 use meridian_core::limits::ROUND_TRIP_MS_MAX;
 use meridian_proto::admin::v1 as pb;
 
+use crate::cluster::ClusterState;
 use crate::config::LoopbackName;
 use crate::convert::keyspace_policy::keyspace_to_wire;
-use crate::node_state::NodeState;
+use crate::redis_state::RedisState;
 use crate::reports::mirror_ages::{self, MirrorAge};
 use crate::reports::peer_status;
 use crate::service::AdminService;
@@ -36,8 +37,8 @@ fn saturated_links(links: &crate::links::Links) -> Vec<pb::SaturatedLink> {
 
 impl AdminService {
     pub(super) async fn current_status(&self, timeout: Duration) -> pb::StatusResponse {
-        let shared = &self.calls.shared;
-        let (catalog, health) = (shared.catalog(), shared.health());
+        let calls = &self.calls;
+        let (catalog, health) = (calls.cluster.catalog(), calls.status.health());
         let problem = self.describe_problem(&catalog, &health);
 
         // Waiting for cores that hang would keep the fault from being reported.
@@ -49,21 +50,21 @@ impl AdminService {
         let groups = groups.unwrap_or_default();
 
         let backlog = peer_status::zone_backlogs(&self.calls, &catalog, &groups).await;
-        let (disk_free_bytes, disk_total_bytes) = shared.metrics.disk_space();
-        let sizes = shared.usage.sizes.borrow().clone();
+        let (disk_free_bytes, disk_total_bytes) = calls.metrics.disk_space();
+        let sizes = calls.usage.sizes.borrow().clone();
         pb::StatusResponse {
-            cluster: shared.cluster.clone(),
-            zone: shared.zone_name.clone(),
-            node: shared.node_name.clone(),
-            node_id: shared.node.0,
+            cluster: calls.cluster.name.clone(),
+            zone: calls.cluster.local.zone_name.clone(),
+            node: calls.cluster.local.name.clone(),
+            node_id: calls.cluster.local.id.0,
             version: env!("CARGO_PKG_VERSION").to_owned(),
-            uptime_ms: shared.uptime_ms(),
+            uptime_ms: calls.cluster.clock.uptime_ms(),
             serving: problem.is_none(),
             reason: problem.unwrap_or_default(),
             control_leader: control_leader(&catalog, &groups).unwrap_or_default(),
             keyspaces: catalog
                 .open_keyspaces()
-                .map(|keyspace| keyspace_status(&catalog, keyspace, &groups, &shared.scrub))
+                .map(|keyspace| keyspace_status(&catalog, keyspace, &groups, &calls.status.scrub))
                 .collect(),
             peers: peer_status::peer_statuses(&self.calls, &catalog),
             waiting: backlog,
@@ -71,37 +72,39 @@ impl AdminService {
                 tracing::warn!(%error, "cannot measure the size of the store");
                 0
             }),
-            differences: shared.config_mismatches(),
+            differences: calls.cluster.config_mismatches(),
             level: catalog.level.0,
-            level_known: shared.announcement.level.0,
-            rise_by_hand: shared.announcement.manual_upgrade,
+            level_known: calls.cluster.local.announcement.level.0,
+            rise_by_hand: calls.cluster.local.announcement.manual_upgrade,
             refused: rejections_to_wire(&catalog, &health, false),
             refused_default_reads: rejections_to_wire(&catalog, &health, true),
-            disk: disk_state(shared.disk_condition()).to_owned(),
+            disk: disk_state(calls.status.disk_space.condition()).to_owned(),
             disk_free_bytes,
             disk_total_bytes,
-            disk_kept_free_bytes: shared.kept_free_bytes(),
+            disk_kept_free_bytes: calls.status.disk_space.kept_free_bytes(),
             memory_bytes: crate::memory::resident_bytes().unwrap_or(0),
-            memory_limit_bytes: shared.memory.limit_bytes().unwrap_or(0),
-            clocks_apart: skewed_clocks(shared),
-            tls: shared.tls.mode.as_str().to_owned(),
+            memory_limit_bytes: self.memory.limit_bytes().unwrap_or(0),
+            clocks_apart: skewed_clocks(&calls.cluster),
+            tls: self.tls.mode.as_str().to_owned(),
             grants: self.user_directory.enforced_policy().to_owned(),
-            certificate_ends_ms: shared.tls.expiry_ms().unwrap_or_default(),
-            certificate_trouble: shared.tls.cert_error(),
+            certificate_ends_ms: self.tls.expiry_ms().unwrap_or_default(),
+            certificate_trouble: self.tls.cert_error(),
             copies: replicas.map(|replicas| replica_health_to_wire(&catalog, &replicas)),
-            only_here: shared
+            only_here: calls
+                .cluster
+                .local
                 .loopback_names
                 .iter()
                 .map(loopback_name_to_wire)
                 .collect(),
             cores_silent: cores_unresponsive,
-            damaged_records: shared.damaged_records().saturating_as::<u32>(),
-            scrub: Some(shared.scrub_status()),
+            damaged_records: calls.status.store.damaged_records().saturating_as::<u32>(),
+            scrub: Some(calls.status.scrub_status()),
             saturated_links: saturated_links(&self.calls.links),
-            catch_ups: shared.catch_ups.borrow().clone(),
-            distant_zones: distant_zones(shared, &catalog),
-            slow_disk_sync_us: shared.disk_latency.slow_sync_us(),
-            redis_rejections: redis_rejections(shared),
+            catch_ups: self.catch_ups.borrow().clone(),
+            distant_zones: distant_zones(&calls.cluster, &catalog),
+            slow_disk_sync_us: calls.status.disk_latency.slow_sync_us(),
+            redis_rejections: redis_rejections(&self.redis),
             largest_keyspaces: sizes.largest.clone(),
             keyspaces_over_quota: sizes.over_quota(&catalog),
             stale_mirrors: mirrors.iter().filter_map(stale_mirror_to_wire).collect(),
@@ -128,19 +131,19 @@ impl AdminService {
     /// Describes why this node does not serve every request, with the details that only an
     /// authenticated caller may see.
     fn describe_problem(&self, catalog: &Catalog, health: &NodeHealth) -> Option<String> {
-        let shared = &self.calls.shared;
-        if let Some(failure) = shared.store_failure() {
+        let status = &self.calls.status;
+        if let Some(failure) = status.store.failure() {
             return Some(failure);
         }
 
-        match shared.fault() {
+        match status.fault() {
             Some(NodeFault::Stopping) => Some("the node is shutting down".to_owned()),
             Some(NodeFault::NotAdmitted | NodeFault::InvalidStore) => {
                 let waiting = || self.calls.links.join_wait_reason();
-                Some(shared.invalid_store_reason().unwrap_or_else(waiting))
+                Some(status.store.invalid_reason().unwrap_or_else(waiting))
             }
             Some(fault) => Some(fault.describe().to_owned()),
-            None if shared.disk_condition() == NodeCondition::DiskFull => {
+            None if status.disk_space.condition() == NodeCondition::DiskFull => {
                 Some("the disk is full".to_owned())
             }
             None => health.describe_rejection(catalog),
@@ -148,13 +151,13 @@ impl AdminService {
     }
 }
 
-fn redis_rejections(shared: &NodeState) -> Vec<pb::RedisRejection> {
-    let has_subscribers = shared.pubsub.subscriptions().has_notification_topic();
-    shared.redis_rejections.report(has_subscribers)
+fn redis_rejections(redis: &RedisState) -> Vec<pb::RedisRejection> {
+    let has_subscribers = redis.pubsub.subscriptions().has_notification_topic();
+    redis.rejections.report(has_subscribers)
 }
 
-fn distant_zones(shared: &NodeState, catalog: &Catalog) -> Vec<pb::DistantZone> {
-    let round_trips = shared.round_trips.current().into_iter();
+fn distant_zones(cluster: &ClusterState, catalog: &Catalog) -> Vec<pb::DistantZone> {
+    let round_trips = cluster.round_trips.current().into_iter();
     let zones = round_trips.filter_map(|(zone, round_trip)| {
         Some(pb::DistantZone {
             zone: catalog.zones.get(&zone)?.clone(),
@@ -216,16 +219,16 @@ fn replica_health_to_wire(catalog: &Catalog, replicas: &ReplicaHealth) -> pb::Co
 
 /// Returns the nodes whose clocks are skewed. The list is empty until this node has the cluster
 /// metadata, which contains the nodes' names.
-fn skewed_clocks(shared: &NodeState) -> Vec<pb::ClockStatus> {
+fn skewed_clocks(cluster: &ClusterState) -> Vec<pb::ClockStatus> {
     let to_wire = |(node, ahead_ms)| {
-        let known = shared.served_by_node(node)?;
+        let known = cluster.served_by_node(node)?;
         Some(pb::ClockStatus {
             zone: known.zone,
             node: known.node,
             ahead_ms,
         })
     };
-    let skewed = shared.clock.skewed_nodes().into_iter();
+    let skewed = cluster.clock.skewed_nodes().into_iter();
     skewed.filter_map(to_wire).collect()
 }
 

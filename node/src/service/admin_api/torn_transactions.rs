@@ -32,9 +32,10 @@ impl AdminService {
         name: &str,
         (authorized, timeout): AdminCtx,
     ) -> Result<TornReport, ApiError> {
-        let catalog = self.calls.shared.catalog();
-        let keyspace = find_keyspace(&self.calls.shared, &catalog, name)?;
-        let mut search = TornSearch::new(&catalog, keyspace, self.calls.shared.clock.now().wall_ms);
+        let catalog = self.calls.cluster.catalog();
+        let keyspace = find_keyspace(&self.calls, &catalog, name)?;
+        let mut search =
+            TornSearch::new(&catalog, keyspace, self.calls.cluster.clock.now().wall_ms);
         let call = |query: LogQuery| CoreCall {
             kind: RequestKind::Admin,
             keyspace: keyspace.id,

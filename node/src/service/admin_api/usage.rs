@@ -32,14 +32,14 @@ const CALL_ROUND_TRIPS: u32 = 3;
 
 impl AdminService {
     fn report_timeout(&self) -> Duration {
-        USAGE_REPORT_TIMEOUT + self.calls.shared.round_trips.longest() * CALL_ROUND_TRIPS
+        USAGE_REPORT_TIMEOUT + self.calls.cluster.round_trips.longest() * CALL_ROUND_TRIPS
     }
 
     /// Returns the reader of a report on `keyspace`, which is empty for all keyspaces.
     fn viewer<T>(&self, request: &Request<T>, keyspace: &str) -> Result<Viewer, Status> {
-        let catalog = self.calls.shared.catalog();
+        let catalog = self.calls.cluster.catalog();
         if !keyspace.is_empty() {
-            find_keyspace(&self.calls.shared, &catalog, keyspace).map_err(to_status)?;
+            find_keyspace(&self.calls, &catalog, keyspace).map_err(to_status)?;
         }
         let principal = request.extensions().get::<Principal>();
         Ok(Viewer::new(
@@ -50,7 +50,7 @@ impl AdminService {
 
     /// Returns the names of the peers that have no entry in `reports`.
     fn missing_nodes<T>(&self, reports: &BTreeMap<NodeId, T>) -> Vec<String> {
-        let (own, catalog) = (self.calls.shared.node, self.calls.shared.catalog());
+        let (own, catalog) = (self.calls.cluster.local.id, self.calls.cluster.catalog());
         let missing = catalog
             .nodes
             .iter()
@@ -113,7 +113,7 @@ impl Usage for AdminService {
             .flatten()
             .collect();
 
-        let (catalog, zone) = (self.calls.shared.catalog(), self.calls.shared.zone);
+        let (catalog, zone) = (self.calls.cluster.catalog(), self.calls.cluster.local.zone);
         let keyspaces = catalog
             .open_keyspaces()
             .map(|keyspace| sizes::total(&catalog, keyspace, zone, &replicas));
@@ -143,8 +143,8 @@ impl Usage for AdminService {
             .call_all_peers(self.report_timeout(), rpc)
             .await;
         reports.insert(
-            self.calls.shared.node,
-            top::of_node(&self.calls.shared, request.clone()),
+            self.calls.cluster.local.id,
+            top::of_node(&self.calls.cluster, &self.calls.usage, request.clone()),
         );
 
         let missing_nodes = self.missing_nodes(&reports);
@@ -179,7 +179,7 @@ impl Usage for AdminService {
             .await;
         let missing_nodes = self.missing_nodes(&reports);
 
-        let mut requests = self.calls.shared.usage.slow_log.select(request.clone());
+        let mut requests = self.calls.usage.slow_log.select(request.clone());
         requests.extend(reports.into_values().flat_map(|report| report.requests));
         requests.sort_by_key(|entry| std::cmp::Reverse(entry.at_ms));
         requests.truncate(limit);
@@ -227,7 +227,7 @@ impl Usage for AdminService {
         authorize_operator(&request)?;
         let per_second = self
             .calls
-            .shared
+            .cluster
             .catalog()
             .user_rates
             .clone()

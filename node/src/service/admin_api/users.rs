@@ -126,7 +126,7 @@ impl AdminService {
                 .permissions_for(principal.caller(), users)
                 .is_cluster_admin()
         };
-        let after = apply_all(&self.calls.shared.catalog(), &users, changes);
+        let after = apply_all(&self.calls.cluster.catalog(), &users, changes);
         // An invalid change passes this check. It is rejected later, where it is validated, with
         // the specific reason.
         let is_lockout = after.is_ok_and(|after| can_manage(&users) && !can_manage(&after));
@@ -188,7 +188,7 @@ impl AdminService {
         (authorized, timeout): AdminCtx,
     ) -> Result<u64, ApiError> {
         let deadline = tokio::time::Instant::now() + timeout;
-        let (catalog, before) = (self.calls.shared.catalog(), self.users());
+        let (catalog, before) = (self.calls.cluster.catalog(), self.users());
         let request = CoreRequest::Control(ControlRequest::Users(Box::new(change.clone())));
         let ctx = (authorized, timeout);
         let failed =
@@ -204,7 +204,7 @@ impl AdminService {
         }
 
         // The rejection has no revision, so take this node's once it has applied the deletion.
-        let mut rules = self.calls.shared.watch_access_rules();
+        let mut rules = self.calls.cluster.watch_access_rules();
         let is_applied =
             |rules: &AccessRules| is_rejected_with(&catalog, &rules.users, change, &failed.last);
         let applied = tokio::time::timeout_at(deadline, rules.wait_for(is_applied)).await;
@@ -231,7 +231,7 @@ impl AdminService {
             .send_user_change(&no_change, (authorized, timeout))
             .await?;
 
-        let mut rules = self.calls.shared.watch_access_rules();
+        let mut rules = self.calls.cluster.watch_access_rules();
         let current = rules.wait_for(|rules| rules.users.revision >= revision);
         let Ok(Ok(rules)) = tokio::time::timeout_at(deadline, current).await else {
             return Err(ApiError::from_core(Error::NoQuorum));
@@ -264,24 +264,24 @@ impl UsersService for AdminService {
     async fn whoami(&self, request: Request<pb::WhoamiRequest>) -> RpcResult<pb::WhoamiResponse> {
         let principal = request.extensions().get::<Principal>();
         let principal = principal.ok_or_else(|| to_status(ApiError::login_failed()))?;
-        let catalog = self.calls.shared.catalog();
+        let catalog = self.calls.cluster.catalog();
         Ok(Response::new(convert::whoami(principal, &catalog)))
     }
 
     async fn check(&self, request: Request<pb::CheckRequest>) -> RpcResult<pb::CheckResponse> {
         authorize_operator(&request)?;
-        let catalog = self.calls.shared.catalog();
+        let catalog = self.calls.cluster.catalog();
         let request = request.into_inner();
         let scope = request.on.clone().unwrap_or_default();
 
         convert::check_access(&self.user_directory, &catalog, request)
             .map(Response::new)
-            .map_err(|error| to_status(lookup_error(&self.calls.shared, &scope.keyspace, error)))
+            .map_err(|error| to_status(lookup_error(&self.calls, &scope.keyspace, error)))
     }
 
     async fn list(&self, request: Request<pb::UserListRequest>) -> RpcResult<pb::UserListResponse> {
         authorize_operator(&request)?;
-        let catalog = self.calls.shared.catalog();
+        let catalog = self.calls.cluster.catalog();
         Ok(Response::new(convert::list(&self.users(), &catalog)))
     }
 
@@ -392,7 +392,7 @@ impl UsersService for AdminService {
     ) -> RpcResult<pb::UserExportResponse> {
         authorize_operator(&request)?;
         require_private_channel(&request)?;
-        let catalog = self.calls.shared.catalog();
+        let catalog = self.calls.cluster.catalog();
         Ok(Response::new(convert::export(&self.users(), &catalog)))
     }
 

@@ -96,16 +96,16 @@ impl KvService {
     /// bootstrapping, while its disk has stalled, or while its store is not valid, for example after its
     /// removal from the cluster.
     pub(crate) fn admit(&self) -> Result<(), ApiError> {
-        let shared = &self.calls.shared;
-        if shared.is_draining() && !self.serves_while_draining {
+        let status = &self.calls.status;
+        if status.lifecycle.is_draining() && !self.serves_while_draining {
             return Err(ApiError::draining());
         }
-        if shared.disk_latency.is_stalled() {
+        if status.disk_latency.is_stalled() {
             return Err(ApiError::disk_stalled());
         }
 
-        let awaited = || (!shared.is_member()).then(|| self.calls.links.join_wait_reason());
-        let reason = shared.invalid_store_reason().or_else(awaited);
+        let awaited = || (!status.is_member()).then(|| self.calls.links.join_wait_reason());
+        let reason = status.store.invalid_reason().or_else(awaited);
         reason.map_or(Ok(()), |reason| Err(ApiError::not_admitted(reason)))
     }
 
@@ -158,7 +158,7 @@ impl KvService {
             request_bytes: 0,
             deadline_ns: self
                 .calls
-                .shared
+                .cluster
                 .clock
                 .now()
                 .after_ms(crate::core_client::millis(slot.timeout)),
@@ -203,8 +203,8 @@ impl KvService {
         let scope = RequestScope {
             catalog,
             keyspace,
-            zone: self.calls.shared.zone,
-            times: self.calls.shared.clock.times(),
+            zone: self.calls.cluster.local.zone,
+            times: self.calls.cluster.clock.times(),
             permissions: Permissions::none(),
         };
         let session = session_after(&scope, &ticket, &response, metadata.as_deref());
@@ -221,9 +221,9 @@ impl KvService {
         catalog: &Catalog,
         keyspace: KeyspaceId,
     ) -> ApiError {
-        let shared = &self.calls.shared;
+        let calls = &self.calls;
         if error == Error::DiskFull
-            && let largest = &shared.usage.sizes.borrow().largest
+            && let largest = &calls.usage.sizes.borrow().largest
             && !largest.is_empty()
         {
             let message = format!("{error}. {largest}");
@@ -232,9 +232,11 @@ impl KvService {
 
         let is_electing = error == Error::NoQuorum
             && catalog.keyspaces.get(&keyspace).is_some_and(|found| {
-                shared
-                    .reachability
-                    .reaches_majority(catalog, shared.zone, &found.policy.zones)
+                calls.cluster.reachability.reaches_majority(
+                    catalog,
+                    calls.cluster.local.zone,
+                    &found.policy.zones,
+                )
             });
         let error = ApiError::from_core_with_names(error, catalog);
         if is_electing {
@@ -246,7 +248,7 @@ impl KvService {
 
     fn record_read(&self, scope: &RequestScope<'_>, set: &SiblingSet) {
         let is_conflict = scope.conflict_policy().is_conflict(set);
-        let metrics = &self.calls.shared.metrics;
+        let metrics = &self.calls.metrics;
         metrics.record_read(set.siblings().len(), is_conflict);
     }
 
@@ -330,7 +332,7 @@ impl KvService {
         mirror: Option<MirrorReadInfo>,
         mode: ResponseMode,
     ) -> ResponseMeta {
-        let other = server.and_then(|node| self.calls.shared.served_by_node(node));
+        let other = server.and_then(|node| self.calls.cluster.served_by_node(node));
         match mode {
             ResponseMode::Stream => ResponseMeta {
                 served_by: other,
@@ -339,8 +341,8 @@ impl KvService {
                 mirror,
             },
             ResponseMode::Unary => ResponseMeta {
-                served_by: Some(other.unwrap_or_else(|| self.calls.shared.served_by())),
-                stamp_ms: self.calls.shared.clock.stamp_ms(),
+                served_by: Some(other.unwrap_or_else(|| self.calls.cluster.local.served_by())),
+                stamp_ms: self.calls.cluster.clock.stamp_ms(),
                 session,
                 mirror,
             },

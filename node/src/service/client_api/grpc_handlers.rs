@@ -74,9 +74,8 @@ impl KvService {
             );
             return Err(ApiError::invalid("BATCH_TOO_LARGE", message));
         }
-        let catalog = self.calls.shared.catalog();
-        let scope =
-            find_scope(&self.calls.shared, &catalog, keyspace)?.with_permissions(permissions);
+        let catalog = self.calls.cluster.catalog();
+        let scope = find_scope(&self.calls, &catalog, keyspace)?.with_permissions(permissions);
         let replies = ResponseQueue::new();
         let mut batch = Vec::new();
         let mut pending = BTreeMap::new();
@@ -96,7 +95,7 @@ impl KvService {
             }
         }
         let mut encode = |done: Vec<CompletedRequest>| {
-            let catalog = self.calls.shared.catalog();
+            let catalog = self.calls.cluster.catalog();
             for done in done {
                 let position = done.ticket.slot.saturating_as::<usize>();
                 if pending.remove(&position).is_some() {
@@ -128,8 +127,7 @@ impl KvService {
     /// Counts the operations of a batch toward the user's rate limit. The call itself has counted as one.
     fn count_batch<T>(&self, request: &Request<T>, operations: usize) {
         let principal = request.extensions().get::<Principal>();
-        if let Some(limit) = principal.and_then(|user| self.calls.shared.usage.rate_limits.of(user))
-        {
+        if let Some(limit) = principal.and_then(|user| self.calls.usage.rate_limits.of(user)) {
             limit.overdraw(operations.clamp(1, BATCH_OPERATIONS_MAX) - 1);
         }
     }
@@ -180,14 +178,14 @@ impl Kv for KvService {
         _request: Request<kv::HelloRequest>,
     ) -> Result<Response<kv::HelloResponse>, Status> {
         Ok(Response::new(kv::HelloResponse {
-            cluster: self.calls.shared.cluster.clone(),
-            cluster_id: if self.calls.shared.is_member() {
-                format!("{:032x}", self.calls.shared.catalog().cluster_id)
+            cluster: self.calls.cluster.name.clone(),
+            cluster_id: if self.calls.status.is_member() {
+                format!("{:032x}", self.calls.cluster.catalog().cluster_id)
             } else {
                 String::new()
             },
-            served_by: Some(self.calls.shared.served_by()),
-            stamp_ms: self.calls.shared.clock.stamp_ms(),
+            served_by: Some(self.calls.cluster.local.served_by()),
+            stamp_ms: self.calls.cluster.clock.stamp_ms(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
         }))
     }
@@ -322,8 +320,8 @@ impl Kv for KvService {
         });
         let response = kv::BatchGetResponse {
             outcomes: outcomes.collect(),
-            served_by: Some(self.calls.shared.served_by()),
-            stamp_ms: self.calls.shared.clock.stamp_ms(),
+            served_by: Some(self.calls.cluster.local.served_by()),
+            stamp_ms: self.calls.cluster.clock.stamp_ms(),
         };
         size_limit::check_response(Ok(response), limit, size_limit::no_effect)
     }
@@ -359,8 +357,8 @@ impl Kv for KvService {
         });
         let response = kv::BatchWriteResponse {
             outcomes: outcomes.collect(),
-            served_by: Some(self.calls.shared.served_by()),
-            stamp_ms: self.calls.shared.clock.stamp_ms(),
+            served_by: Some(self.calls.cluster.local.served_by()),
+            stamp_ms: self.calls.cluster.clock.stamp_ms(),
         };
         size_limit::check_response(Ok(response), limit, |_| EffectStatus::Unknown)
     }

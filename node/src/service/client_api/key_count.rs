@@ -50,8 +50,8 @@ impl KvService {
         }: CallContext<'_>,
     ) -> Result<Option<u64>, ApiError> {
         self.admit()?;
-        let (shared, catalog) = (&self.calls.shared, self.calls.shared.catalog());
-        let scope = find_scope(shared, &catalog, name)?;
+        let (calls, catalog) = (&self.calls, self.calls.cluster.catalog());
+        let scope = find_scope(calls, &catalog, name)?;
         let authorized = permissions.authorize(
             Permission::Read,
             ProtectedResource::Keyspace(scope.keyspace),

@@ -68,7 +68,7 @@ impl KvService {
     }
 
     async fn release_lease(&self, keyspace: &str, lease: LeaseRef, timeout: Duration) {
-        let catalog = self.calls.shared.catalog();
+        let catalog = self.calls.cluster.catalog();
         let Ok(found) = find_keyspace(&catalog, keyspace) else {
             return;
         };
@@ -127,7 +127,7 @@ impl KvService {
             return Err(ApiError::unexpected_response());
         };
         Ok(kv::LeaseEndResponse {
-            served_by: Some(self.calls.shared.served_by()),
+            served_by: Some(self.calls.cluster.local.served_by()),
         })
     }
 
@@ -151,7 +151,7 @@ impl KvService {
         let Response::Read(ReadResult::Leases(mut leases)) = result.await? else {
             return Err(ApiError::unexpected_response());
         };
-        let (lease, served_by) = (leases.pop().flatten(), self.calls.shared.served_by());
+        let (lease, served_by) = (leases.pop().flatten(), self.calls.cluster.local.served_by());
         if lease.is_none() && self.has_lost_leases(target) {
             return Err(ApiError::lease_holder_unknown(keyspace_or_default(
                 &keyspace,
@@ -163,8 +163,8 @@ impl KvService {
     /// Returns whether the shard has lost its records of leases in a disk failure, while clients
     /// may still hold those leases.
     fn has_lost_leases(&self, (keyspace, shard, _): LeaseLocation) -> bool {
-        let catalog = self.calls.shared.catalog();
-        let group = catalog.serving_group(keyspace, shard, self.calls.shared.zone);
+        let catalog = self.calls.cluster.catalog();
+        let group = catalog.serving_group(keyspace, shard, self.calls.cluster.local.zone);
         group.is_some_and(|group| catalog.is_in_lease_grace(group.id))
     }
 
@@ -172,11 +172,11 @@ impl KvService {
         let Response::LeaseHeld(holding) = response else {
             return Err(ApiError::unexpected_response());
         };
-        let served_by = self.calls.shared.served_by();
+        let served_by = self.calls.cluster.local.served_by();
         Ok(leases::lease_response(
             holding,
             served_by,
-            self.calls.shared.clock.stamp_ms(),
+            self.calls.cluster.clock.stamp_ms(),
         ))
     }
 
@@ -189,8 +189,8 @@ impl KvService {
         act: impl FnOnce(&RequestScope<'_>) -> Result<T, ApiError>,
     ) -> Result<T, ApiError> {
         self.admit()?;
-        let catalog = self.calls.shared.catalog();
-        act(&find_scope(&self.calls.shared, &catalog, keyspace)?.with_permissions(permissions))
+        let catalog = self.calls.cluster.catalog();
+        act(&find_scope(&self.calls, &catalog, keyspace)?.with_permissions(permissions))
     }
 
     /// Checks that the caller has `permission` on the lease called `name`, and returns the keyspace

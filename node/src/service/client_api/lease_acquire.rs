@@ -165,7 +165,7 @@ fn may_hold_lease(result: &AcquireResult) -> bool {
 /// Returns a random number that distinguishes a client's attempts to acquire the same lease, even
 /// if different nodes handle them.
 fn attempt_number(calls: &CoreClient) -> u64 {
-    getrandom::u64().unwrap_or_else(|_| calls.shared.clock.mono_ns())
+    getrandom::u64().unwrap_or_else(|_| calls.cluster.clock.mono_ns())
 }
 
 const OUTCOME_UNKNOWN: Error = Error::DeadlineExceeded {

@@ -158,9 +158,9 @@ impl KvService {
             backlog_charge: state.account.charge(0),
             state,
             backlog: VecDeque::new(),
-            node_closing: self.calls.shared.watch_closing(),
+            node_closing: self.calls.status.lifecycle.watch_closing(),
             conn_closing,
-            stamp_jumps: self.calls.shared.clock.watch_jumps(),
+            stamp_jumps: self.calls.cluster.clock.watch_jumps(),
             finished: false,
             _reader: AbortOnDrop(reader),
         };
@@ -184,11 +184,10 @@ impl KvService {
             self.apply_rate_limit(&mut message.operations, state);
         }
 
-        let catalog = self.calls.shared.catalog();
+        let catalog = self.calls.cluster.catalog();
         let permissions = state.permissions();
         let admitted = self.admit().and_then(|()| state.admit());
-        let scope =
-            admitted.and_then(|()| find_scope(&self.calls.shared, &catalog, &message.keyspace));
+        let scope = admitted.and_then(|()| find_scope(&self.calls, &catalog, &message.keyspace));
         let scope = scope.map(|scope| scope.with_permissions(&permissions));
         let scope = if count > BATCH_OPERATIONS_MAX {
             Err(batch_too_large(count))
@@ -212,7 +211,7 @@ impl KvService {
 
     /// Removes the operations that exceed the user's rate limit, and rejects them.
     fn apply_rate_limit(&self, operations: &mut Vec<kv::Operation>, state: &Arc<OperateState>) {
-        let limits = &self.calls.shared.usage.rate_limits;
+        let limits = &self.calls.usage.rate_limits;
         let Some(limit) = state.principal.as_ref().and_then(|user| limits.of(user)) else {
             return;
         };
@@ -441,7 +440,7 @@ impl OperateResponder {
         let mut outcomes = Vec::new();
         let ready = self.state.replies.take_ready();
         if !ready.is_empty() {
-            let catalog = self.service.calls.shared.catalog();
+            let catalog = self.service.calls.cluster.catalog();
             for done in ready {
                 self.service.calls.record_response(&done);
                 let id = done.ticket.slot;
@@ -492,8 +491,8 @@ impl OperateResponder {
         self.state.capacity_freed.notify_one();
         kv::OperateResponse {
             outcomes,
-            stamp_ms: self.service.calls.shared.clock.stamp_ms(),
-            served_by: Some(self.service.calls.shared.served_by()),
+            stamp_ms: self.service.calls.cluster.clock.stamp_ms(),
+            served_by: Some(self.service.calls.cluster.local.served_by()),
         }
     }
 

@@ -133,12 +133,12 @@ impl ShardOp {
 impl KvService {
     /// Applies `read` to the named keyspace. Returns `None` if the keyspace does not exist.
     fn with_keyspace<T>(&self, name: &str, read: impl FnOnce(&Keyspace) -> T) -> Option<T> {
-        self.calls.shared.catalog().keyspace_named(name).map(read)
+        self.calls.cluster.catalog().keyspace_named(name).map(read)
     }
 
     /// Returns whether this zone has only a read-only mirror of the keyspace.
     pub(crate) fn is_mirrored(&self, keyspace: &str) -> bool {
-        let here = Some(self.calls.shared.zone);
+        let here = Some(self.calls.cluster.local.zone);
         let is_mirror = |keyspace: &Keyspace| {
             keyspace.policy.mode == Mode::Snapshot && keyspace.policy.home != here
         };
@@ -244,9 +244,8 @@ impl KvService {
         }: CallContext<'_>,
     ) -> Result<bool, ApiError> {
         self.admit()?;
-        let catalog = self.calls.shared.catalog();
-        let scope =
-            find_scope(&self.calls.shared, &catalog, keyspace)?.with_permissions(permissions);
+        let catalog = self.calls.cluster.catalog();
+        let scope = find_scope(&self.calls, &catalog, keyspace)?.with_permissions(permissions);
         let parts = scope
             .split_validation(kv::Validate { compare })?
             .into_iter();

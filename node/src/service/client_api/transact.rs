@@ -49,7 +49,7 @@ impl KvService {
         let mut all = true;
         let keyspaces: Vec<KeyspaceId> = requests.iter().map(|call| call.keyspace).collect();
         let results = self.calls.call_all(requests, timeout).await;
-        let catalog = self.calls.shared.catalog();
+        let catalog = self.calls.cluster.catalog();
         for (keyspace, result) in keyspaces.into_iter().zip(results) {
             let Response::Read(ReadResult::Validated(holds)) =
                 result.map_err(|error| self.operation_error(error, &catalog, keyspace))?
@@ -92,8 +92,8 @@ impl KvService {
         }: CallContext<'_>,
     ) -> Result<kv::ViewOpenResponse, ApiError> {
         self.admit()?;
-        let catalog = self.calls.shared.catalog();
-        let scope = find_scope(&self.calls.shared, &catalog, keyspace)?;
+        let catalog = self.calls.cluster.catalog();
+        let scope = find_scope(&self.calls, &catalog, keyspace)?;
         let authorized =
             permissions.authorize(Permission::Read, ProtectedResource::AnyKey(scope.keyspace))?;
         let keyspace = scope.keyspace.id;
@@ -111,7 +111,7 @@ impl KvService {
         Ok(kv::ViewOpenResponse {
             view: view_tokens::seal(&catalog, &view),
             open_ms_max: VIEW_MS_MAX.saturating_as::<u32>(),
-            served_by: Some(self.calls.shared.served_by()),
+            served_by: Some(self.calls.cluster.local.served_by()),
             stamp_ms: scope.times.stamp_ms,
         })
     }
@@ -125,7 +125,7 @@ impl KvService {
             timeout,
         }: CallContext<'_>,
     ) -> Result<(), ApiError> {
-        let catalog = self.calls.shared.catalog();
+        let catalog = self.calls.cluster.catalog();
         let view = view_tokens::open(&catalog, token)?;
         let authorized = match catalog.keyspaces.get(&view.keyspace) {
             Some(keyspace) => {

@@ -37,14 +37,14 @@ impl AdminService {
         &self,
         mut target: MeasuredKeyspace,
     ) -> Result<Vec<pb::DigestRow>, Error> {
-        let shared = &self.calls.shared;
-        if !target.policy.zones.contains(&shared.zone) {
+        let cluster = &self.calls.cluster;
+        if !target.policy.zones.contains(&cluster.local.zone) {
             return Ok(Vec::new());
         }
 
         let total = self.hash_pages(&mut target).await?;
         Ok(vec![pb::DigestRow {
-            zone: shared.zone_name.clone(),
+            zone: cluster.local.zone_name.clone(),
             keyspace: target.name.clone(),
             keys: total.keys,
             conflicts: total.conflicts,
@@ -176,11 +176,11 @@ impl AdminService {
             served_by: server,
             ..
         } = *annotated;
-        let catalog = self.calls.shared.catalog();
+        let catalog = self.calls.cluster.catalog();
         let is_local = catalog
             .nodes
             .get(&server)
-            .is_some_and(|node| node.zone == self.calls.shared.zone);
+            .is_some_and(|node| node.zone == self.calls.cluster.local.zone);
         if is_local {
             Ok(result)
         } else {

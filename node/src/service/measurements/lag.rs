@@ -29,8 +29,8 @@ impl AdminService {
     }
 
     async fn keyspace_lag(&self, target: MeasuredKeyspace) -> Result<Vec<pb::LagRow>, Error> {
-        let shared = &self.calls.shared;
-        if !can_report_lag(&target.policy, shared.zone) {
+        let cluster = &self.calls.cluster;
+        if !can_report_lag(&target.policy, cluster.local.zone) {
             return Ok(Vec::new());
         }
         let keyspace = target.id;
@@ -55,9 +55,9 @@ impl AdminService {
         }
         // The leaders of a `sync` keyspace may be in several zones. The lag is relative to those
         // leaders, not to this zone.
-        let from = match target.policy.serving_zone(shared.zone) {
+        let from = match target.policy.serving_zone(cluster.local.zone) {
             ZoneId::GLOBAL => ZoneId::GLOBAL.to_string(),
-            _ => shared.zone_name.clone(),
+            _ => cluster.local.zone_name.clone(),
         };
         let rows = sums
             .iter()

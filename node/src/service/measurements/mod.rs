@@ -77,7 +77,7 @@ impl AdminService {
         F: Future<Output = Result<Vec<T>, Error>>,
     {
         let names: Vec<String> = if name.is_empty() {
-            let catalog = self.calls.shared.catalog();
+            let catalog = self.calls.cluster.catalog();
             let open = catalog.open_keyspaces();
             open.map(|keyspace| keyspace.name.clone()).collect()
         } else {
@@ -91,7 +91,7 @@ impl AdminService {
         let rows: Vec<Option<Vec<T>>> = rows.into_iter().collect::<Result<_, _>>()?;
         if !name.is_empty() && rows.iter().all(Option::is_none) {
             let error = ApiError::keyspace_not_found(name);
-            return Err(lookup_error(&self.calls.shared, name, error));
+            return Err(lookup_error(&self.calls, name, error));
         }
         Ok(rows.into_iter().flatten().flatten().collect())
     }
@@ -109,7 +109,7 @@ impl AdminService {
     {
         let started = Instant::now();
         loop {
-            let catalog = self.calls.shared.catalog();
+            let catalog = self.calls.cluster.catalog();
             let Some(keyspace) = catalog.keyspace_named(&name) else {
                 return Ok(None);
             };
@@ -136,7 +136,7 @@ impl AdminService {
     /// Returns whether the keyspace has been rejecting client requests for so long that a quick
     /// retry will not help.
     fn is_rejecting(&self, keyspace: KeyspaceId) -> bool {
-        let health = self.calls.shared.health();
+        let health = self.calls.status.health();
         let mut rejections = health.rejections.iter();
         rejections.any(|shards| {
             shards.keyspace == keyspace && shards.rejection.requests != Rejected::DefaultReads

@@ -38,7 +38,7 @@ pub(super) async fn poll_invalidations(
     request: &kv::TouchedRequest,
 ) -> Result<kv::TouchedResponse, ApiError> {
     let arrived = Instant::now();
-    let catalog = service.calls.shared.catalog();
+    let catalog = service.calls.cluster.catalog();
     let scope = ctx.scope(service, &catalog, &request.keyspace)?;
     authorize_prefix(&scope, &request.prefix)?;
     if catalog.level < FeatureLevel::CACHES {
@@ -50,7 +50,7 @@ pub(super) async fn poll_invalidations(
     }
     let waited = arrived.elapsed();
     // Look up the keyspace again, because it may have been altered or replaced during the wait.
-    let catalog = service.calls.shared.catalog();
+    let catalog = service.calls.cluster.catalog();
     let scope = ctx.scope(service, &catalog, &request.keyspace)?;
     let requests = shard_requests(&scope, request, authorize_prefix(&scope, &request.prefix)?);
     let results = service
@@ -111,7 +111,7 @@ async fn wait_for_change(
     wait: Duration,
 ) -> Result<(), ApiError> {
     let pause = sleep(wait.min(CACHE_POLL_WAIT_PER_SHARD * u32::from(scope.keyspace.shards)));
-    let mut closing = service.calls.shared.watch_closing();
+    let mut closing = service.calls.status.lifecycle.watch_closing();
     let changed = async { tokio::join!(wait_for_local_change(service, scope, after), pause) };
     tokio::select! {
         _ = tokio::time::timeout(wait, changed) => Ok(()),
@@ -131,8 +131,8 @@ async fn wait_for_local_change(
     let registration =
         service
             .calls
-            .shared
-            .change_notifier
+            .cores
+            .change_notifier()
             .register(keyspace, all, CACHE_POLL_WATCHERS_MAX);
     if let (Ok(groups), Some(registration)) = (groups, registration) {
         // A new registration reports all shards as changed, so discard that initial set.

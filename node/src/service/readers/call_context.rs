@@ -38,7 +38,7 @@ impl ReadersCallContext {
         catalog: &'a Catalog,
         keyspace: &str,
     ) -> Result<RequestScope<'a>, ApiError> {
-        let shared = &service.calls.shared;
-        Ok(find_scope(shared, catalog, keyspace)?.with_permissions(&self.permissions))
+        let calls = &service.calls;
+        Ok(find_scope(calls, catalog, keyspace)?.with_permissions(&self.permissions))
     }
 }

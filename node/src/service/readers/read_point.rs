@@ -28,7 +28,7 @@ pub(super) async fn open(
     ctx: &ReadersCallContext,
     request: &kv::PartsOpenRequest,
 ) -> Result<kv::PartsOpenResponse, ApiError> {
-    let catalog = service.calls.shared.catalog();
+    let catalog = service.calls.cluster.catalog();
     let scope = ctx.scope(service, &catalog, &request.keyspace)?;
     scope
         .permissions
@@ -95,17 +95,17 @@ fn nearest_node(
     let replicas = group
         .into_iter()
         .flat_map(|group| catalog.data_nodes(group));
-    let shared = &service.calls.shared;
+    let cluster = &service.calls.cluster;
     let is_mirror = scope.keyspace.policy.mode == Mode::Snapshot
         && scope.keyspace.policy.home != Some(scope.zone);
     let mirrors = mirror_replicas(catalog, (keyspace, shard), scope.zone).filter(|_| is_mirror);
     let candidates = pinned
         .into_iter()
         .chain(mirrors)
-        .chain(shared.leader_of(keyspace, shard))
+        .chain(cluster.leader_of(keyspace, shard))
         .chain(replicas)
         .filter(|node| {
-            *node == shared.node || shared.reachability.unreachable_for(*node, None).is_none()
+            *node == cluster.local.id || cluster.reachability.unreachable_for(*node, None).is_none()
         });
     let mut nodes = candidates.filter_map(|node| catalog.nodes.get(&node));
     nodes
@@ -120,7 +120,7 @@ pub(super) async fn renew(
     ctx: &ReadersCallContext,
     request: &kv::PartsKeepRequest,
 ) -> Result<kv::PartsKeepResponse, ApiError> {
-    let catalog = service.calls.shared.catalog();
+    let catalog = service.calls.cluster.catalog();
     let scope = ctx.scope(service, &catalog, &request.keyspace)?;
     let authorized = scope
         .permissions

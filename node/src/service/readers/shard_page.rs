@@ -37,7 +37,7 @@ pub(super) async fn read_page(
     ctx: &ReadersCallContext,
     request: &kv::PartReadRequest,
 ) -> Result<kv::PartReadResponse, ApiError> {
-    let catalog = service.calls.shared.catalog();
+    let catalog = service.calls.cluster.catalog();
     let scope = ctx.scope(service, &catalog, &request.keyspace)?;
     let Some((call, level)) = shard_request(&scope, request)? else {
         return Ok(kv::PartReadResponse::default());

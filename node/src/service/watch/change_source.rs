@@ -92,7 +92,8 @@ impl ChangeSource {
     /// Returns whether a query for `group` is passed to the core. In a mirror zone it always is, so
     /// that the watch fails with the core's permanent error if it cannot be served.
     fn may_query_other_nodes(&self, catalog: &Catalog, group: GroupId) -> bool {
-        let is_mirrored = ![ZoneId::GLOBAL, self.service.calls.shared.zone].contains(&group.zone);
+        let is_mirrored =
+            ![ZoneId::GLOBAL, self.service.calls.cluster.local.zone].contains(&group.zone);
         is_mirrored || catalog.level >= FeatureLevel::REMOTE_WATCHES
     }
 
@@ -103,7 +104,7 @@ impl ChangeSource {
         catalog: &Catalog,
         queries: Vec<ChangesQuery>,
     ) -> Result<Vec<(ChangesQuery, WatchResult)>, ApiError> {
-        let own = self.service.calls.shared.node;
+        let own = self.service.calls.cluster.local.id;
         let mark_local = |query: ChangesQuery| {
             let id = query.group;
             let group = catalog.group_of(id.keyspace, id.shard, id.zone);

@@ -76,7 +76,7 @@ impl KeyWaiters {
         keyspace: &str,
         keys: &[Bytes],
     ) -> Option<Arc<KeyWaiter>> {
-        let (catalog, waiter) = (calls.shared.catalog(), Arc::default());
+        let (catalog, waiter) = (calls.cluster.catalog(), Arc::default());
         let found = catalog.keyspace_named(keyspace)?;
 
         let mut groups = self.lock();
@@ -84,7 +84,7 @@ impl KeyWaiters {
             let record = catalog.serving_group(
                 found.id,
                 catalog.sharding(found).shard_of(key),
-                calls.shared.zone,
+                calls.cluster.local.zone,
             );
             let group = record?.id;
             let by_key = groups.entry(group).or_insert_with(|| {
@@ -242,10 +242,11 @@ impl ShardFollower {
     }
 
     fn is_current(&self) -> bool {
-        let (shared, catalog) = (&self.calls.shared, self.calls.shared.catalog());
+        let (cluster, catalog) = (&self.calls.cluster, self.calls.cluster.catalog());
         let keyspace = catalog.keyspace_named(&self.keyspace);
-        let serving = keyspace
-            .and_then(|keyspace| catalog.serving_group(keyspace.id, self.group.shard, shared.zone));
+        let serving = keyspace.and_then(|keyspace| {
+            catalog.serving_group(keyspace.id, self.group.shard, cluster.local.zone)
+        });
         serving.is_some_and(|record| record.id == self.group)
     }
 }

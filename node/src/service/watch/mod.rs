@@ -100,8 +100,8 @@ impl KvService {
         let (metadata, mut extensions, request) = call.into_parts();
         let principal = extensions.remove::<Principal>();
         let principal = principal.ok_or_else(ApiError::login_failed)?;
-        let catalog = self.calls.shared.catalog();
-        let scope = find_scope(&self.calls.shared, &catalog, &request.keyspace)?;
+        let catalog = self.calls.cluster.catalog();
+        let scope = find_scope(&self.calls, &catalog, &request.keyspace)?;
         let selection = selection_from_wire(request.keys)?;
         let check = permission_check(scope.keyspace, &selection);
         let authorized = check(&principal.permissions())?;
@@ -109,13 +109,13 @@ impl KvService {
         let keyspace = scope.keyspace.id;
         // A resumed watch first gets the changes that this node has.
         if request.from.is_empty() {
-            check_receives_changes(&self.calls.shared.health(), keyspace)?;
+            check_receives_changes(&self.calls.status.health(), keyspace)?;
         }
 
         let registration = self
             .calls
-            .shared
-            .change_notifier
+            .cores
+            .change_notifier()
             .register(keyspace, shards.clone(), WATCHERS_MAX)
             .ok_or_else(|| ApiError::too_many_watchers(WATCHERS_MAX))?;
         let groups = self.serving_groups(&catalog, keyspace, &shards)?;
@@ -124,7 +124,7 @@ impl KvService {
         let positions = if request.from.is_empty() {
             current
         } else {
-            watch_revisions::open(&scope, self.calls.shared.zone, &request.from, shards)?
+            watch_revisions::open(&scope, self.calls.cluster.local.zone, &request.from, shards)?
         };
         let (sender, receiver) = queue::bounded(WATCH_MESSAGES_MAX, WATCH_TIMEOUT, account);
         let task = WatchTask {
@@ -152,7 +152,7 @@ impl KvService {
         keyspace: KeyspaceId,
         shards: &BTreeSet<ShardId>,
     ) -> Result<BTreeMap<ShardId, GroupId>, ApiError> {
-        let zone = self.calls.shared.zone;
+        let zone = self.calls.cluster.local.zone;
         let group = |shard: &ShardId| {
             let record = catalog.serving_group(keyspace, *shard, zone);
             let record = record.ok_or_else(|| {
@@ -188,15 +188,18 @@ impl KvService {
 impl WatchTask {
     /// Runs the watch until it fails, and returns the error. A watch never completes successfully.
     async fn run(mut self) -> ApiError {
-        let shared = Arc::clone(&self.service.calls.shared);
-        let (mut closing, mut validity) = (shared.watch_closing(), shared.watch_store_validity());
+        let status = Arc::clone(&self.service.calls.status);
+        let (mut closing, mut validity) = (
+            status.lifecycle.watch_closing(),
+            status.store.watch_validity(),
+        );
         let invalidated = async {
             drop(
                 validity
                     .wait_for(|found| *found != StoreValidity::Valid)
                     .await,
             );
-            shared.invalid_store_reason().unwrap_or_default()
+            status.store.invalid_reason().unwrap_or_default()
         };
         tokio::select! {
             ended = self.stream_changes() => match ended {
@@ -252,14 +255,14 @@ impl WatchTask {
         if let Ok(revision) = self.revision() {
             self.sender.send_or_drop(self.message(Vec::new(), revision));
         }
-        check_receives_changes(&self.service.calls.shared.health(), self.keyspace)?;
+        check_receives_changes(&self.service.calls.status.health(), self.keyspace)?;
         Ok(self.groups.keys().copied().collect())
     }
 
     /// Switches the watch to the latest cluster metadata, in which the keyspace may have been
     /// deleted or replaced, or a shard's Raft group recreated.
     fn refresh_catalog(&mut self) -> Result<(), ApiError> {
-        let catalog = self.service.calls.shared.catalog();
+        let catalog = self.service.calls.cluster.catalog();
         if catalog.revision == self.catalog.revision {
             return Ok(());
         }
@@ -283,8 +286,8 @@ impl WatchTask {
         Ok(RequestScope {
             catalog: &self.catalog,
             keyspace: keyspace.ok_or_else(|| ApiError::from_core(Error::KeyspaceNotFound))?,
-            zone: self.service.calls.shared.zone,
-            times: self.service.calls.shared.clock.times(),
+            zone: self.service.calls.cluster.local.zone,
+            times: self.service.calls.cluster.clock.times(),
             permissions: Permissions::none(),
         })
     }
@@ -306,13 +309,7 @@ impl WatchTask {
         let queries: Vec<_> = shards.into_iter().filter_map(query).collect();
 
         let expected_bytes = VALUE_SIZE_BYTES_MAX.max(queries.len() * WATCH_PAGE_BYTES);
-        let _space = self
-            .service
-            .calls
-            .shared
-            .client_buffers
-            .reserve(expected_bytes)
-            .await;
+        let _space = self.service.client_buffers.reserve(expected_bytes).await;
         let pages = self.source.read(&self.catalog, queries).await?;
 
         let charged = pages.into_iter().map(|(shard, page)| {
@@ -375,7 +372,7 @@ impl WatchTask {
     }
 
     fn revision(&self) -> Result<Bytes, ApiError> {
-        let zone = self.service.calls.shared.zone;
+        let zone = self.service.calls.cluster.local.zone;
         Ok(watch_revisions::seal(&self.scope()?, zone, &self.positions))
     }
 
@@ -383,7 +380,7 @@ impl WatchTask {
         kv::WatchResponse {
             events,
             revision,
-            served_by: Some(self.service.calls.shared.served_by()),
+            served_by: Some(self.service.calls.cluster.local.served_by()),
         }
     }
 

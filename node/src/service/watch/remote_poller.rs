@@ -70,7 +70,7 @@ async fn poll(
     group: GroupId,
     known: watch::Sender<Option<ChangePosition>>,
 ) {
-    while !known.is_closed() && !calls.shared.is_draining() {
+    while !known.is_closed() && !calls.status.lifecycle.is_draining() {
         let request = known
             .borrow()
             .map_or(ChangesRequest::Position, ChangesRequest::NextPosition);
@@ -80,10 +80,10 @@ async fn poll(
             Err(Error::Stale { .. }) => {}
             Ok(WatchResult::Page { through, .. }) => {
                 known.send_replace(Some(through));
-                calls.shared.change_notifier.notify_changed(&[group]);
+                calls.cores.change_notifier().notify_changed(&[group]);
             }
             Ok(WatchResult::Compacted(_) | WatchResult::NoReplica) | Err(_) => {
-                calls.shared.change_notifier.notify_changed(&[group]);
+                calls.cores.change_notifier().notify_changed(&[group]);
                 sleep(RETRY_DELAY).await;
             }
         }

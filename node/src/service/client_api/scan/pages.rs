@@ -113,9 +113,8 @@ impl KvService {
         options: PageOptions,
     ) -> Result<kv::ScanResponse, ApiError> {
         let PageOptions { mode, forward, .. } = options;
-        let catalog = self.calls.shared.catalog();
-        let scope =
-            find_scope(&self.calls.shared, &catalog, keyspace)?.with_permissions(permissions);
+        let catalog = self.calls.cluster.catalog();
+        let scope = find_scope(&self.calls, &catalog, keyspace)?.with_permissions(permissions);
         let mut plan = ScanPlan::new(&scope, &scan)?;
         if let Some(dir_len) = options.dir_len {
             plan.filter = ScanFilter::Directories {
@@ -142,7 +141,7 @@ impl KvService {
                 .map(|next| plan.fingerprint.seal(&plan.token_position(&next)))
                 .unwrap_or_default(),
             level: Some(level_to_wire(requested)),
-            served_by: (mode == ResponseMode::Unary).then(|| self.calls.shared.served_by()),
+            served_by: (mode == ResponseMode::Unary).then(|| self.calls.cluster.local.served_by()),
             staleness_ms: mirror.map_or(merged.age_ms.unwrap_or(0), |stamp| stamp.age_ms),
             staleness_unknown: mirror.is_none() && merged.age_ms.is_none(),
             session: scope.session_after_scan(&scan.session, &merged.seen),
@@ -163,7 +162,7 @@ impl KvService {
         options: PageOptions,
         timeout: Duration,
     ) -> Result<MergedPage, ApiError> {
-        let (started, buffers) = (Instant::now(), &self.calls.shared.client_buffers);
+        let (started, buffers) = (Instant::now(), &self.client_buffers);
         let Ok(_space) =
             tokio::time::timeout(timeout, buffers.reserve(SCAN_RESERVATION_BYTES)).await
         else {
