@@ -214,7 +214,12 @@ mod tests {
     fn every_constant_is_used_by_the_node_or_the_client() {
         let project = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
         let mut literals = BTreeSet::new();
-        for dir in ["node/core/src", "node/src", "client/src"] {
+        for dir in [
+            "node/core/src",
+            "node/server/src",
+            "node/redis/src",
+            "client/src",
+        ] {
             collect_string_literals(&project.join(dir), &mut literals);
         }
         for reason in ALL {

@@ -66,7 +66,7 @@ levels() {
 formats() {
     local since=$1 known format newest
     known=$(levels HEAD)
-    format=$(git grep -h 'const FORMAT: u32 = ' HEAD -- node/src | sed 's/[^=]*= \([0-9]*\);.*/\1/')
+    format=$(git grep -h 'const FORMAT: u32 = ' HEAD -- node/server/src | sed 's/[^=]*= \([0-9]*\);.*/\1/')
     [[ -n $known && $format =~ ^[0-9]+$ ]] || fail "the sources do not say which formats they know: notes.sh looks for them in the wrong place"
     printf '\n## Formats\n\nData directory: format %s. Feature levels: up to %s.\n' "$format" "$(tail -1 <<<"$known" | cut -f1)"
     newest=$([[ -z $since ]] || levels "$since" | tail -1 | cut -f1)

@@ -4,7 +4,7 @@
 use std::process::ExitCode;
 
 use clap::{CommandFactory as _, Parser as _};
-use meridian_node::config::{Args, ConfigError, ConfigFile, LogFormat, NodeConfig};
+use meridian_node_server::config::{Args, ConfigError, ConfigFile, LogFormat, NodeConfig};
 use tracing_subscriber::EnvFilter;
 
 /// The global allocator. jemalloc is used because a long-running store fragments the heap of the

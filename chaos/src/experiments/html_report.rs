@@ -6,8 +6,8 @@ use super::outcome::ExperimentOutcome;
 const TEMPLATE: &str = include_str!("html_report.html");
 
 /// The script that draws the report's charts. It is shared with the web console.
-const CHART_SCRIPT: &str = include_str!("../../../node/src/console/page/chart.js");
-const CHART_STYLE: &str = include_str!("../../../node/src/console/page/chart.css");
+const CHART_SCRIPT: &str = include_str!("../../../node/server/src/console/page/chart.js");
+const CHART_STYLE: &str = include_str!("../../../node/server/src/console/page/chart.css");
 
 /// The placeholder in the HTML template that is replaced by the experiment's results, as JSON.
 const DATA_PLACEHOLDER: &str = "__DATA__";

@@ -8,9 +8,8 @@
 use std::time::Duration;
 
 use meridian_core::catalog::feature_level::{FeatureLevel, VersionAnnouncement};
+use meridian_node_server::core_client::CoreClient;
 use tokio::time::{Instant, sleep};
-
-use crate::core_client::CoreClient;
 
 /// How long a node waits for a new cluster to raise its feature level. A node that fails during the
 /// bootstrap blocks the raise, and the other nodes then serve at the lowest level.

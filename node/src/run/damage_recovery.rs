@@ -5,13 +5,13 @@ use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
 use std::process::Command;
 
+use meridian_node_server::config::{NodeConfig, ValidatedClusterFile};
+use meridian_node_server::connections::tls::NodeTls;
+use meridian_node_server::rebuild;
+use meridian_node_server::status::rebuild_files::RebuildFiles;
 use meridian_storage::{Engine, StorageError};
 
 use super::RunError;
-use crate::config::{NodeConfig, ValidatedClusterFile};
-use crate::connections::tls::NodeTls;
-use crate::rebuild;
-use crate::status::rebuild_files::RebuildFiles;
 
 /// The action of the process after the node has stopped without an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

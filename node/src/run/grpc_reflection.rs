@@ -1,6 +1,7 @@
 //! gRPC reflection for the client-facing services. Both v1 and v1alpha are served, because some
 //! tools support only the older version.
 
+use meridian_node_server::service::{AdminService, KvService, ReadersService};
 use meridian_proto::FILE_DESCRIPTOR_SET;
 use meridian_proto::admin::v1::admin_server::AdminServer;
 use meridian_proto::admin::v1::backups_server::BackupsServer;
@@ -14,8 +15,6 @@ use meridian_proto::kv::v1::readers_server::ReadersServer;
 use tonic::server::NamedService as _;
 use tonic::transport::server::Router;
 use tonic_reflection::server::{Builder, Error};
-
-use crate::service::{AdminService, KvService, ReadersService};
 
 /// The services that reflection lists. The descriptors also contain peer.v1, which is omitted
 /// because it is served only to nodes, on another address.

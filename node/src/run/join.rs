@@ -24,6 +24,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use std::{fs, io};
 
+use meridian_node_server::config::{Args, ConfigError, JoinConfig, ValidatedClusterFile};
+use meridian_node_server::convert::cluster_file::format_cluster_file;
+use meridian_node_server::datadir::{is_initialized, write_atomically};
+use meridian_node_server::links::connect_to;
 use meridian_proto::peer::v1::peer_client::PeerClient;
 use meridian_proto::peer::v1::{JoinRequest, JoinResponse};
 use meridian_storage::create_dir_durably;
@@ -31,11 +35,6 @@ use meridian_tls::{CertReloader, Dialer};
 use thiserror::Error;
 use tokio::signal::unix::{SignalKind, signal};
 use tonic::{Code, Status};
-
-use crate::config::{Args, ConfigError, JoinConfig, ValidatedClusterFile};
-use crate::convert::cluster_file::format_cluster_file;
-use crate::datadir::{is_initialized, write_atomically};
-use crate::links::connect_to;
 
 /// The timeout for one join attempt.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(15);

@@ -30,29 +30,29 @@ use meridian_core::CoreConfig;
 use meridian_core::catalog::Policy;
 use meridian_core::config::InjectedBugs;
 use meridian_core::log::value_locator;
+use meridian_node_server::cluster::ClusterState;
+use meridian_node_server::config::NodeConfig;
+use meridian_node_server::connections::fd_budget::{self, ConnectionLimits};
+use meridian_node_server::connections::tls::NodeTls;
+use meridian_node_server::connections::{Acceptor, LimitedListener, listen_on};
+use meridian_node_server::core_client::CoreClient;
+use meridian_node_server::cores::{self, CoreContext, CoreStartError};
+use meridian_node_server::datadir::{DataDir, DataDirError};
+use meridian_node_server::limits::{CONSOLE_CONNECTIONS_MAX, EXCESS_CONNECTIONS_MAX, SCRAPERS_MAX};
+use meridian_node_server::links::{LinkContext, Links};
+use meridian_node_server::memory::ClientBuffers;
+use meridian_node_server::metrics::Metrics;
+use meridian_node_server::monitors;
+use meridian_node_server::redis_state::RedisState;
+use meridian_node_server::reports::catch_up_progress::CatchUpReports;
+use meridian_node_server::status::LocalStatus;
+use meridian_node_server::status::rebuild::RebuildState;
+use meridian_node_server::support::task::AbortOnDrop;
+use meridian_node_server::usage::NodeUsage;
 use meridian_storage::{DiskEngine, Engine, StorageError};
 use meridian_tls::{AppProtocol, TlsError};
 use thiserror::Error;
 
-use crate::cluster::ClusterState;
-use crate::config::NodeConfig;
-use crate::connections::fd_budget::{self, ConnectionLimits};
-use crate::connections::tls::NodeTls;
-use crate::connections::{Acceptor, LimitedListener, listen_on};
-use crate::core_client::CoreClient;
-use crate::cores::{self, CoreContext, CoreStartError};
-use crate::datadir::{DataDir, DataDirError};
-use crate::limits::{CONSOLE_CONNECTIONS_MAX, EXCESS_CONNECTIONS_MAX, SCRAPERS_MAX};
-use crate::links::{LinkContext, Links};
-use crate::memory::ClientBuffers;
-use crate::metrics::Metrics;
-use crate::monitors;
-use crate::redis_state::RedisState;
-use crate::reports::catch_up_progress::CatchUpReports;
-use crate::status::LocalStatus;
-use crate::status::rebuild::RebuildState;
-use crate::support::task::AbortOnDrop;
-use crate::usage::NodeUsage;
 use damage_recovery::AfterStop;
 use shutdown::ShutdownSignals;
 
@@ -265,11 +265,15 @@ async fn serve_store(
     let _damage = monitors::corruption::spawn(&node.calls, &node.engine);
     let _removed = monitors::removal::spawn(&node.calls);
     let history = monitors::history::spawn(&node.calls, &node.engine);
-    let _catch_ups =
-        crate::reports::catch_up_progress::spawn(&node.calls, &node.engine, node.catch_ups.clone());
+    let _catch_ups = meridian_node_server::reports::catch_up_progress::spawn(
+        &node.calls,
+        &node.engine,
+        node.catch_ups.clone(),
+    );
     let health_task = readiness::announce(config, &node.calls, tls, &servers);
-    let scrub = crate::scrub::spawn(config.scrub, &node.calls, &node.engine);
-    let rebuild = crate::rebuild::spawn(config.scrub.rebuild, &node.calls, &node.engine);
+    let scrub = meridian_node_server::scrub::spawn(config.scrub, &node.calls, &node.engine);
+    let rebuild =
+        meridian_node_server::rebuild::spawn(config.scrub.rebuild, &node.calls, &node.engine);
     let reason = shutdown_signals
         .wait(&node.calls.status, config.stop_delay)
         .await;

@@ -8,18 +8,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_core::api::store_validity::StoreValidity;
+use meridian_node_server::cluster::access_rules::ClusterPolicy;
+use meridian_node_server::config::NodeConfig;
+use meridian_node_server::connections::tls::NodeTls;
+use meridian_node_server::core_client::CoreClient;
+use meridian_node_server::monitors;
+use meridian_node_server::monitors::grpc_health::{READY_SERVICES, set_health};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 use tonic_health::ServingStatus;
 
 use super::bootstrap;
 use super::servers::ServerHandles;
-use crate::cluster::access_rules::ClusterPolicy;
-use crate::config::NodeConfig;
-use crate::connections::tls::NodeTls;
-use crate::core_client::CoreClient;
-use crate::monitors;
-use crate::monitors::grpc_health::{READY_SERVICES, set_health};
 
 /// How long a starting node waits for all its Raft groups to have leaders before it reports itself
 /// ready. Without leaders, it can still serve eventually consistent reads.

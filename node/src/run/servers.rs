@@ -5,6 +5,27 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{FutureExt as _, OptionFuture, join};
+use meridian_node_redis::RedisFrontend;
+use meridian_node_server::access::console_sessions::ConsoleSessions;
+use meridian_node_server::access::{AccessLayer, DenialRecorder, UserDirectory};
+use meridian_node_server::config::NodeConfig;
+use meridian_node_server::connections::{
+    LimitedListener, reject_if_over_limit, serve, wait_for_shutdown,
+};
+use meridian_node_server::console::{self, Console};
+use meridian_node_server::exporter::{self, Scraper};
+use meridian_node_server::limits::{
+    LINK_MESSAGE_BYTES_MAX, PROXY_CONNECTION_WINDOW_BYTES, REQUEST_BYTES_MAX, RESPONSE_BYTES_MAX,
+    WINDOW_BYTES,
+};
+use meridian_node_server::links::{RedisHandler, StatusProvider};
+use meridian_node_server::metrics::ConnectionCount;
+use meridian_node_server::monitors::grpc_health::{LIVE, READY_SERVICES, set_health};
+use meridian_node_server::peer_service::PeerService;
+use meridian_node_server::service::diagnostics::DiagnosticsService;
+use meridian_node_server::service::{
+    AdminService, CallProxy, KvService, Metered, ReadersService, StorageHandle,
+};
 use meridian_proto::admin::v1::admin_server::AdminServer;
 use meridian_proto::admin::v1::backups_server::BackupsServer;
 use meridian_proto::admin::v1::diagnostics_server::DiagnosticsServer;
@@ -25,23 +46,6 @@ use tonic_health::server::HealthReporter;
 use tower::layer::util::{Identity, Stack};
 
 use super::{BoundListeners, RunError, RunningNode, grpc_reflection};
-use crate::access::console_sessions::ConsoleSessions;
-use crate::access::{AccessLayer, DenialRecorder, UserDirectory};
-use crate::config::NodeConfig;
-use crate::connections::{LimitedListener, reject_if_over_limit, serve, wait_for_shutdown};
-use crate::console::{self, Console};
-use crate::exporter::{self, Scraper};
-use crate::limits::{
-    LINK_MESSAGE_BYTES_MAX, PROXY_CONNECTION_WINDOW_BYTES, REQUEST_BYTES_MAX, RESPONSE_BYTES_MAX,
-    WINDOW_BYTES,
-};
-use crate::links::{RedisHandler, StatusProvider};
-use crate::metrics::ConnectionCount;
-use crate::monitors::grpc_health::{LIVE, READY_SERVICES, set_health};
-use crate::peer_service::PeerService;
-use crate::redis::RedisFrontend;
-use crate::service::diagnostics::DiagnosticsService;
-use crate::service::{AdminService, CallProxy, KvService, Metered, ReadersService, StorageHandle};
 
 const KEEPALIVE: Duration = Duration::from_secs(10);
 

@@ -2,6 +2,10 @@
 
 use std::time::Duration;
 
+use meridian_node_server::cluster::ClusterState;
+use meridian_node_server::config::NodeConfig;
+use meridian_node_server::monitors::grpc_health::{LIVE, READY_SERVICES, set_health};
+use meridian_node_server::status::LocalStatus;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
@@ -10,10 +14,6 @@ use tonic_health::ServingStatus;
 use super::damage_recovery::AfterStop;
 use super::servers::ServerHandles;
 use super::{RunError, RunningNode};
-use crate::cluster::ClusterState;
-use crate::config::NodeConfig;
-use crate::monitors::grpc_health::{LIVE, READY_SERVICES, set_health};
-use crate::status::LocalStatus;
 
 /// The interval between checks for requests that are still in flight.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);

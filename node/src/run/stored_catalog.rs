@@ -4,9 +4,8 @@
 use meridian_causal::ZoneId;
 use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_core::store::keys::CatalogKey;
+use meridian_node_server::config::NodeConfig;
 use meridian_storage::Engine;
-
-use crate::config::NodeConfig;
 
 /// Returns `config` with the node's zone replaced by the zone in the stored cluster metadata, if
 /// the store has any.

@@ -2,7 +2,7 @@
 //! the index of its last change in one Raft log.
 //!
 //! A real node masks (XORs) a stamp with the identity of that log before it sends the stamp to a
-//! client, so that the stamp is valid only in that log (`node/src/convert/transactions/version_stamps.rs`).
+//! client, so that the stamp is valid only in that log (`node/server/src/convert/transactions/version_stamps.rs`).
 //! The simulator uses this module in place of that part of the node. The logs are those that the
 //! receiving node knew when the request arrived.
 //!

@@ -1,0 +1,339 @@
+//! Opens and locks the data directory, and checks its format version and the node that it belongs
+//! to.
+//!
+//! ```text
+//! DIR/LOCK      locked while the process runs
+//! DIR/FORMAT    the format version of the directory's contents, as one number
+//! DIR/node.toml the cluster, the node's id and name, and a random id of the store
+//! DIR/store/    the files of the storage engine
+//! ```
+//!
+//! `FORMAT` is written last. If it is missing, the initialization was interrupted and is repeated.
+//! The core keeps its own record of the node's identity in the store. The check in this module runs
+//! before the store is opened.
+
+use std::fs::{self, File, OpenOptions, TryLockError};
+use std::io::{self, Write as _};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use meridian_core::ids::NodeId;
+use meridian_storage::create_dir_durably;
+use serde::{Deserialize, Serialize};
+use thiserror::Error;
+
+/// The format version that this release writes, which is also the newest that it can read.
+const FORMAT: u32 = 1;
+
+/// The interval between attempts to lock a directory that another process still holds.
+const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// An error from opening a data directory.
+#[derive(Debug, Error)]
+pub enum DataDirError {
+    /// A file system operation failed.
+    #[error("cannot {action} {}: {source}", path.display())]
+    Io {
+        /// The operation that failed, as a verb for the message.
+        action: &'static str,
+        /// The file or directory that was accessed.
+        path: PathBuf,
+        /// The underlying error.
+        source: io::Error,
+    },
+    /// Another process holds the lock on the directory.
+    #[error("data directory {} is in use by another process", path.display())]
+    InUse {
+        /// The data directory.
+        path: PathBuf,
+    },
+    /// The directory was written by a newer release.
+    #[error("data directory {} has format {found}, but this release supports formats up to {FORMAT}; run a newer release", path.display())]
+    NewerFormat {
+        /// The data directory.
+        path: PathBuf,
+        /// The format version of the directory.
+        found: u32,
+    },
+    /// A file in the directory has invalid contents.
+    #[error("{} is damaged: {detail}", path.display())]
+    Damaged {
+        /// The damaged file.
+        path: PathBuf,
+        /// A description of the problem.
+        detail: String,
+    },
+    /// The directory belongs to another cluster or node.
+    #[error("data directory {} belongs to {field} {found}, but the configuration specifies {field} {expected}; use the directory of \
+        this node, or an empty one", path.display())]
+    WrongOwner {
+        /// The data directory.
+        path: PathBuf,
+        /// The part of the identity that differs: the cluster, the node id or the node name.
+        field: &'static str,
+        /// The value that is recorded in the directory.
+        found: String,
+        /// The value from this node's configuration.
+        expected: String,
+    },
+}
+
+/// The contents of `node.toml`, which identify the node that a directory belongs to.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct DataDirOwner {
+    cluster: String,
+    node_id: u64,
+    node: String,
+    store: String,
+}
+
+/// A data directory that belongs to this node and is locked by this process.
+#[derive(Debug)]
+pub struct DataDir {
+    path: PathBuf,
+    _lock: File,
+}
+
+impl DataDir {
+    /// Opens and locks the data directory of a node, and creates it if it does not exist. Waits up
+    /// to `timeout` for an exiting process to release the lock.
+    pub fn open(
+        path: &Path,
+        cluster: &str,
+        node: NodeId,
+        name: &str,
+        timeout: Duration,
+    ) -> Result<Self, DataDirError> {
+        create_dir_durably(path).map_err(|source| io_error("create", path, source))?;
+        let lock = lock_dir(path, timeout)?;
+        let dir = Self {
+            path: path.to_owned(),
+            _lock: lock,
+        };
+        match dir.read_format()? {
+            Some(found) if found > FORMAT => {
+                return Err(DataDirError::NewerFormat {
+                    path: dir.path,
+                    found,
+                });
+            }
+            Some(_) => dir.check_identity(cluster, node, name)?,
+            None => dir.initialize(cluster, node, name)?,
+        }
+        Ok(dir)
+    }
+
+    /// Returns the directory of the storage engine.
+    pub fn store_dir(&self) -> PathBuf {
+        self.path.join("store")
+    }
+
+    fn read_format(&self) -> Result<Option<u32>, DataDirError> {
+        let path = self.path.join("FORMAT");
+        match fs::read_to_string(&path) {
+            Ok(text) => match text.trim().parse() {
+                Ok(format) => Ok(Some(format)),
+                Err(_) => Err(DataDirError::Damaged {
+                    path,
+                    detail: format!("{:?} is not a number", text.trim()),
+                }),
+            },
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(source) => Err(io_error("read", &path, source)),
+        }
+    }
+
+    fn check_identity(&self, cluster: &str, node: NodeId, name: &str) -> Result<(), DataDirError> {
+        let path = self.path.join("node.toml");
+        let text = fs::read_to_string(&path).map_err(|source| io_error("read", &path, source))?;
+        let identity: DataDirOwner =
+            toml::from_str(&text).map_err(|error| DataDirError::Damaged {
+                path,
+                detail: error.to_string(),
+            })?;
+        self.check_field("cluster", identity.cluster, cluster.to_owned())?;
+        self.check_field("node id", identity.node_id.to_string(), node.to_string())?;
+        self.check_field("node", identity.node, name.to_owned())
+    }
+
+    fn check_field(
+        &self,
+        field: &'static str,
+        found: String,
+        expected: String,
+    ) -> Result<(), DataDirError> {
+        if found == expected {
+            return Ok(());
+        }
+        Err(DataDirError::WrongOwner {
+            path: self.path.clone(),
+            field,
+            found,
+            expected,
+        })
+    }
+
+    fn initialize(&self, cluster: &str, node: NodeId, name: &str) -> Result<(), DataDirError> {
+        let mut store = [0; 16];
+        getrandom::fill(&mut store).map_err(|error| {
+            io_error(
+                "encode the node identity for",
+                &self.path,
+                io::Error::other(error.to_string()),
+            )
+        })?;
+        let identity = DataDirOwner {
+            cluster: cluster.to_owned(),
+            node_id: node.0,
+            node: name.to_owned(),
+            store: format!("{:032x}", u128::from_be_bytes(store)),
+        };
+        let text = toml::to_string(&identity).map_err(|error| DataDirError::Damaged {
+            path: self.path.clone(),
+            detail: error.to_string(),
+        })?;
+        self.write_file("node.toml", &text)?;
+        self.write_file("FORMAT", &format!("{FORMAT}\n"))?;
+        let sync = File::open(&self.path).and_then(|dir| dir.sync_all());
+        sync.map_err(|source| io_error("sync", &self.path, source))
+    }
+
+    fn write_file(&self, name: &str, text: &str) -> Result<(), DataDirError> {
+        let path = self.path.join(name);
+        let write = || {
+            let mut file = File::create(&path)?;
+            file.write_all(text.as_bytes())?;
+            file.sync_all()
+        };
+        write().map_err(|source| io_error("write", &path, source))
+    }
+}
+
+/// Returns whether a node has been started on the data directory at `path`.
+pub fn is_initialized(path: &Path) -> bool {
+    path.join("FORMAT").exists()
+}
+
+/// Replaces a file atomically and durably, so that a power loss cannot leave a partial file.
+pub fn write_atomically(path: &Path, contents: &[u8]) -> io::Result<()> {
+    let temp_path = path.with_extension("next");
+    let mut file = File::create(&temp_path)?;
+    file.write_all(contents)?;
+    file.sync_all()?;
+    fs::rename(&temp_path, path)?;
+    File::open(path.parent().unwrap_or(path))?.sync_all()
+}
+
+fn lock_dir(dir: &Path, timeout: Duration) -> Result<File, DataDirError> {
+    let path = dir.join("LOCK");
+    let file = OpenOptions::new()
+        .create(true)
+        .truncate(false)
+        .write(true)
+        .open(&path)
+        .map_err(|source| io_error("open", &path, source))?;
+    let started = Instant::now();
+    loop {
+        match file.try_lock() {
+            Ok(()) => return Ok(file),
+            Err(TryLockError::WouldBlock) if started.elapsed() < timeout => {
+                std::thread::sleep(LOCK_POLL_INTERVAL);
+            }
+            Err(TryLockError::WouldBlock) => {
+                return Err(DataDirError::InUse {
+                    path: dir.to_owned(),
+                });
+            }
+            Err(TryLockError::Error(source)) => return Err(io_error("lock", &path, source)),
+        }
+    }
+}
+
+fn io_error(action: &'static str, path: &Path, source: io::Error) -> DataDirError {
+    DataDirError::Io {
+        action,
+        path: path.to_owned(),
+        source,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn open(path: &Path, cluster: &str, id: u64, name: &str) -> Result<DataDir, String> {
+        DataDir::open(path, cluster, NodeId(id), name, Duration::ZERO)
+            .map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn reopened_directory_keeps_its_identity() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("a/b");
+        drop(open(&path, "demo", 1, "n1").unwrap());
+        let identity = fs::read_to_string(path.join("node.toml")).unwrap();
+        drop(open(&path, "demo", 1, "n1").unwrap());
+        assert_eq!(
+            fs::read_to_string(path.join("node.toml")).unwrap(),
+            identity,
+            "the identity is kept"
+        );
+    }
+
+    #[test]
+    fn directory_of_another_node_or_cluster_is_rejected_with_its_owner_named() {
+        let dir = tempfile::tempdir().unwrap();
+        drop(open(dir.path(), "demo", 1, "n1").unwrap());
+        let open_error = |cluster, id, name| open(dir.path(), cluster, id, name).unwrap_err();
+        assert!(
+            open_error("prod", 1, "n1")
+                .contains("belongs to cluster demo, but the configuration specifies cluster prod")
+        );
+        assert!(
+            open_error("demo", 2, "n1")
+                .contains("belongs to node id 1, but the configuration specifies node id 2")
+        );
+        assert!(
+            open_error("demo", 1, "n2")
+                .contains("belongs to node n1, but the configuration specifies node n2")
+        );
+    }
+
+    #[test]
+    fn newer_or_damaged_directory_is_rejected() {
+        let dir = tempfile::tempdir().unwrap();
+        drop(open(dir.path(), "demo", 1, "n1").unwrap());
+        fs::write(dir.path().join("node.toml"), "cluster = 7").unwrap();
+        assert!(
+            open(dir.path(), "demo", 1, "n1")
+                .unwrap_err()
+                .contains("node.toml is damaged")
+        );
+        fs::write(dir.path().join("FORMAT"), "2\n").unwrap();
+        assert!(
+            open(dir.path(), "demo", 1, "n1")
+                .unwrap_err()
+                .contains("format 2, but this release supports formats up to 1")
+        );
+        fs::write(dir.path().join("FORMAT"), "two").unwrap();
+        assert!(
+            open(dir.path(), "demo", 1, "n1")
+                .unwrap_err()
+                .contains("FORMAT is damaged")
+        );
+    }
+
+    #[test]
+    fn locked_directory_is_rejected_and_interrupted_initialization_is_repeated() {
+        let dir = tempfile::tempdir().unwrap();
+        let first = open(dir.path(), "demo", 1, "n1").unwrap();
+        assert!(
+            open(dir.path(), "demo", 1, "n1")
+                .unwrap_err()
+                .contains("in use by another process")
+        );
+        drop(first);
+        fs::remove_file(dir.path().join("FORMAT")).unwrap();
+        open(dir.path(), "demo", 1, "n1").unwrap();
+    }
+}

@@ -1,0 +1,258 @@
+//! Additional `KvService` and `ShardOp` methods for the Redis front end, which calls the service in
+//! process: scans, checks of transaction conditions, replication status, and retries of writes.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use meridian_core::api::request::{LocalRequest, Response};
+use meridian_core::catalog::{Keyspace, Mode};
+use meridian_core::error::Error;
+use meridian_core::ids::ShardId;
+use meridian_core::limits::RESPONSE_MARGIN_MS;
+use meridian_proto::kv::v1 as kv;
+
+use super::dispatch::ResponseMode;
+use super::scan::PageOptions;
+use super::transact::validation_call;
+use crate::access::Authorized;
+use crate::api_error::ApiError;
+use crate::core_client::CoreCall;
+use crate::limits::RESPONSE_BYTES_DEFAULT;
+use crate::service::keyspace_lookup::find_scope;
+use crate::service::{CallContext, KvService, ShardOp};
+use crate::usage::RequestKind;
+
+impl ShardOp {
+    /// Returns the operation's key, or `None` if it does not operate on a single key.
+    pub const fn key(&self) -> Option<&Bytes> {
+        match self {
+            Self::Get(kv::Get { key, .. })
+            | Self::Metadata(kv::Get { key, .. })
+            | Self::Put(kv::Put { key, .. })
+            | Self::Delete(kv::Delete { key, .. })
+            | Self::Add(kv::Add { key, .. })
+            | Self::ChangeFields(kv::ChangeFields { key, .. })
+            | Self::ChangeMembers(kv::ChangeMembers { key, .. })
+            | Self::Expire(kv::Expire { key, .. }) => Some(key),
+            Self::Transact(_) | Self::Validate(_) | Self::Unknown => None,
+        }
+    }
+
+    /// Returns whether the operation may change data.
+    pub const fn is_write(&self) -> bool {
+        !matches!(self, Self::Get(_) | Self::Metadata(_) | Self::Validate(_))
+    }
+
+    /// Returns the number of fields or members that the operation names, or else 1.
+    pub fn named_items(&self) -> usize {
+        match self {
+            Self::ChangeFields(change) => change.fields.len(),
+            Self::ChangeMembers(change) => {
+                change.ops.iter().map(|op| op.members.len().max(1)).sum()
+            }
+            Self::Get(_)
+            | Self::Metadata(_)
+            | Self::Put(_)
+            | Self::Delete(_)
+            | Self::Add(_)
+            | Self::Expire(_)
+            | Self::Transact(_)
+            | Self::Validate(_)
+            | Self::Unknown => 1,
+        }
+    }
+
+    /// Returns a copy of the operation with the given op id, so that it takes effect only once if
+    /// it is retried. Reads are unchanged.
+    pub fn with_op_id(&self, op_id: Option<kv::OpId>) -> Self {
+        let mut op = self.clone();
+        match &mut op {
+            Self::Put(put) => put.op_id = op_id,
+            Self::Delete(delete) => delete.op_id = op_id,
+            Self::Add(add) => add.op_id = op_id,
+            Self::Expire(expire) => expire.op_id = op_id,
+            Self::ChangeFields(change) => change.op_id = op_id,
+            Self::ChangeMembers(change) => change.op_id = op_id,
+            Self::Transact(transact) => transact.op_id = op_id,
+            Self::Get(_) | Self::Metadata(_) | Self::Validate(_) | Self::Unknown => {}
+        }
+        op
+    }
+
+    /// Returns the operation without its value, for repeating a write that has already been
+    /// applied.
+    ///
+    /// A shard that applied the write recognizes it by the op id alone. If the shard no longer
+    /// remembers the op id, the operation has no effect, because it is conditional on a value that
+    /// no key has.
+    pub fn without_value(mut self) -> Self {
+        if let Self::ChangeFields(kv::ChangeFields { key, op_id, .. })
+        | Self::Delete(kv::Delete { key, op_id, .. })
+        | Self::ChangeMembers(kv::ChangeMembers { key, op_id, .. }) = self
+        {
+            self = Self::Put(kv::Put {
+                key,
+                op_id,
+                ..kv::Put::default()
+            });
+        }
+        if let Self::Put(put) = &mut self {
+            put.value = Vec::new().into();
+            put.context = Vec::new().into();
+            put.intent = kv::Intent::IfValue.into();
+            put.expected = put
+                .op_id
+                .iter()
+                .flat_map(|op_id| op_id.id.to_vec())
+                .collect();
+        }
+        self
+    }
+
+    /// Returns a copy of the write that is acknowledged once it is stored in the number of zones
+    /// that `level` requires.
+    pub fn with_level(&self, level: kv::WriteLevel) -> Self {
+        let (mut op, level) = (self.clone(), Some(level));
+        match &mut op {
+            Self::Put(put) => put.level = level,
+            Self::Delete(delete) => delete.level = level,
+            Self::Add(add) => add.level = level,
+            Self::Expire(expire) => expire.level = level,
+            Self::ChangeFields(change) => change.level = level,
+            Self::ChangeMembers(change) => change.level = level,
+            Self::Get(_)
+            | Self::Metadata(_)
+            | Self::Transact(_)
+            | Self::Validate(_)
+            | Self::Unknown => {}
+        }
+        op
+    }
+}
+
+impl KvService {
+    /// Applies `read` to the named keyspace. Returns `None` if the keyspace does not exist.
+    fn with_keyspace<T>(&self, name: &str, read: impl FnOnce(&Keyspace) -> T) -> Option<T> {
+        self.calls.cluster.catalog().keyspace_named(name).map(read)
+    }
+
+    /// Returns whether this zone has only a read-only mirror of the keyspace.
+    pub fn is_mirrored(&self, keyspace: &str) -> bool {
+        let here = Some(self.calls.cluster.local.zone);
+        let is_mirror = |keyspace: &Keyspace| {
+            keyspace.policy.mode == Mode::Snapshot && keyspace.policy.home != here
+        };
+        self.with_keyspace(keyspace, is_mirror).unwrap_or(false)
+    }
+
+    /// Returns whether the keyspace exists and is in `sync` mode.
+    pub fn is_sync(&self, keyspace: &str) -> bool {
+        self.with_keyspace(keyspace, |keyspace| keyspace.policy.mode) == Some(Mode::Sync)
+    }
+
+    /// Returns the number of zones that store the keyspace, or 0 if it does not exist.
+    pub fn zone_count(&self, keyspace: &str) -> usize {
+        let zones = self.with_keyspace(keyspace, |keyspace| keyspace.policy.zones.len());
+        zones.unwrap_or(0)
+    }
+
+    /// Waits until `zones` zones have all writes that this zone has acknowledged since the op id timestamp
+    /// `since_ms`, or until the timeout. Returns the number of zones that have them.
+    pub async fn await_zones(
+        &self,
+        keyspace: &str,
+        zones: u16,
+        since_ms: u64,
+        timeout: Duration,
+    ) -> Result<usize, Error> {
+        let keyspace = self.with_keyspace(keyspace, |keyspace| keyspace.id);
+        let keyspace = keyspace.ok_or(Error::KeyspaceNotFound)?;
+        let call = CoreCall {
+            kind: RequestKind::Admin,
+            keyspace,
+            shard: ShardId(0),
+            request: LocalRequest::AwaitZones {
+                keyspace,
+                zones,
+                since_ms,
+            }
+            .into(),
+            // The response reveals nothing about keys.
+            authorized: Authorized::internal(),
+        };
+
+        // The shards respond that long before their deadline.
+        let timeout = timeout + Duration::from_millis(RESPONSE_MARGIN_MS);
+        let response = self.calls.call_core(self.calls.next_core(), call, timeout);
+        Ok(if let Response::ZonesHolding(zones) = response.await? {
+            zones.len()
+        } else {
+            0
+        })
+    }
+
+    /// Returns the number of other zones that have received all of this zone's writes, in every
+    /// shard. Returns 0 if any shard does not respond.
+    pub async fn caught_up_zones(&self, keyspace: &str, timeout: Duration) -> usize {
+        let found = self.with_keyspace(keyspace, |keyspace| (keyspace.id, keyspace.shards));
+        let Some((id, shards)) = found else {
+            return 0;
+        };
+        let shard_ids = (0..shards).map(|shard| (id, ShardId(shard))).collect();
+        let mut caught_up_shards = BTreeMap::new();
+        for (_, lag) in self.calls.shard_lag(shard_ids, timeout).await {
+            *caught_up_shards.entry(lag.to).or_insert(0) += u16::from(lag.entries == 0);
+        }
+        caught_up_shards
+            .values()
+            .filter(|count| **count == shards)
+            .count()
+    }
+
+    /// Returns one page of a scan. If `dir_len` is set, keys are grouped like a directory listing,
+    /// with `/` and `:` as separators, below a key prefix of that many bytes.
+    pub async fn scan_keys(
+        &self,
+        keyspace: &str,
+        scan: kv::Scan,
+        dir_len: Option<usize>,
+        CallContext {
+            permissions,
+            timeout,
+        }: CallContext<'_>,
+    ) -> Result<kv::ScanResponse, ApiError> {
+        self.admit()?;
+        let options = PageOptions {
+            dir_len,
+            mode: ResponseMode::Unary,
+            forward: false,
+            size_limit: RESPONSE_BYTES_DEFAULT,
+        };
+        let page = self.scan_page(keyspace, permissions, scan, timeout, options);
+        page.await
+    }
+
+    /// Returns whether all conditions in `compare` hold, such as that a key is unchanged. They may
+    /// span any number of shards. Each shard evaluates its conditions at a single point in time
+    /// after this call started.
+    pub async fn comparisons_hold(
+        &self,
+        keyspace: &str,
+        compare: Vec<kv::Compare>,
+        CallContext {
+            permissions,
+            timeout,
+        }: CallContext<'_>,
+    ) -> Result<bool, ApiError> {
+        self.admit()?;
+        let catalog = self.calls.cluster.catalog();
+        let scope = find_scope(&self.calls, &catalog, keyspace)?.with_permissions(permissions);
+        let parts = scope
+            .split_validation(kv::Validate { compare })?
+            .into_iter();
+        let requests = parts.map(|part| validation_call(&scope, part));
+        let requests = requests.collect::<Result<_, _>>()?;
+        self.validate_shards(requests, timeout).await
+    }
+}
