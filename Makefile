@@ -19,7 +19,7 @@ FROM ?= 1
 # The demo, containers and tests share one profile, so that the workspace is compiled once. Packages and benchmarks use `release`.
 PROFILE ?= dev
 # The dev profile leaves out jemalloc, which takes minutes to compile and matters only for performance.
-FEATURES = $(if $(filter dev,$(PROFILE)),--no-default-features --features 'meridian-chaos/local meridian-storage/rocks')
+FEATURES = $(if $(filter dev,$(PROFILE)),--no-default-features --features meridian-storage/rocks)
 # Cargo recompiles a library for each set of features. With both binaries and one small test, it selects the features of `make test`.
 AS_TESTS = $(if $(filter dev,$(PROFILE)),--bin kv --bin kv-node --test formats)
 

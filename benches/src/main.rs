@@ -29,11 +29,11 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use clap::{Parser, Subcommand, ValueEnum};
-use meridian_chaos::processes::cluster::{Cluster, ClusterConfig};
-use meridian_chaos::processes::shutdown_signals::ShutdownSignals;
-use meridian_chaos::processes::topology::ClusterShape;
 use meridian_client::proto::admin::v1::{Keyspace, KeyspaceShowRequest};
 use meridian_client::{Client, NodeAdmin};
+use meridian_cluster::shutdown_signals::ShutdownSignals;
+use meridian_cluster::topology::ClusterShape;
+use meridian_cluster::{Cluster, ClusterConfig};
 use tempfile::TempDir;
 use tokio::task::LocalSet;
 

@@ -16,14 +16,12 @@ use meridian_chaos::experiments;
 use meridian_chaos::histories::check::Workload;
 use meridian_chaos::histories::check_output::check_file;
 use meridian_chaos::histories::simulator_export;
-use meridian_chaos::sim::injected_bugs::InjectedBug;
-use meridian_chaos::sim::parallel_seeds::{SwarmLimits, SwarmTotals, run_seeds};
-use meridian_chaos::sim::run::{RunReport, run};
-use meridian_chaos::sim::scenario::{
-    RunOptions, ScenarioKind, ScenarioToggle, Topology, unmet_toggles,
-};
-use meridian_chaos::sim::trace::TraceWriter;
 use meridian_core::catalog::Mode;
+use meridian_sim::injected_bugs::InjectedBug;
+use meridian_sim::parallel_seeds::{SwarmLimits, SwarmTotals, run_seeds};
+use meridian_sim::run::{RunReport, run};
+use meridian_sim::scenario::{RunOptions, ScenarioKind, ScenarioToggle, Topology, unmet_toggles};
+use meridian_sim::trace::TraceWriter;
 
 /// The global allocator is jemalloc, because a simulation consists mostly of small allocations. It
 /// runs 25 % more simulated seconds per second than with the system allocator.
@@ -56,56 +54,41 @@ enum Command {
         seeds: u64,
     },
     /// Kill local node processes under load, and check that no acknowledged write is lost.
-    #[cfg(feature = "local")]
     Local(meridian_chaos::processes::KillExperimentArgs),
     /// Run a workload against an existing cluster, record the history of operations, and check it for anomalies.
-    #[cfg(feature = "local")]
     Drive(meridian_chaos::workloads::DriveArgs),
     /// Run bank transfers while local node processes are killed, and check that the total balance stays constant.
-    #[cfg(feature = "local")]
     Bank(meridian_chaos::processes::BankArgs),
     /// Check a recorded history of operations for consistency anomalies.
     Check(CheckArgs),
     /// Run a fault experiment defined in a TOML file, and report which guarantees held.
     Run(experiments::RunArgs),
     /// Run a mixed load on three zones for an hour, through faults, a split, mode changes, a scrub and a restore.
-    #[cfg(feature = "local")]
     Soak(experiments::SoakArgs),
     /// Compare the results of several experiments in one report.
     Compare(experiments::CompareArgs),
     /// Clean up after killed experiments: stop their nodes, and undo their faults on containers.
-    #[cfg(feature = "local")]
     Heal,
     /// Test fencing tokens: several processes compete for a lease, and some are paused while they hold it.
-    #[cfg(feature = "local")]
     Locks(meridian_chaos::processes::locks::LocksArgs),
     /// Internal: a worker process of `kv-chaos locks`.
-    #[cfg(feature = "local")]
     #[command(hide = true)]
     Contend(meridian_chaos::processes::locks::ContendArgs),
     /// Measure latency, availability and data loss in each replication mode when a zone is partitioned and then lost.
-    #[cfg(feature = "local")]
     Modes(meridian_chaos::processes::modes::ModesArgs),
     /// Measure the replication lag between zones at half of the maximum write rate.
-    #[cfg(feature = "local")]
     Lag(meridian_chaos::processes::lag::LagArgs),
     /// Partition a zone under load, reconnect it, and measure how fast the replication backlog drains.
-    #[cfg(feature = "local")]
     Drain(meridian_chaos::processes::catch_up::CatchUpArgs),
     /// Measure the staleness of a client cache during writes, a network partition and a node restart.
-    #[cfg(feature = "local")]
     Cache(meridian_chaos::processes::cache::CacheArgs),
     /// Partition the zone that holds the leaders of a sync keyspace, and measure the failover time.
-    #[cfg(feature = "local")]
     Leader(meridian_chaos::processes::failover::FailoverArgs),
     /// Kill a mirror during transfers, and check that it never serves a partial snapshot.
-    #[cfg(feature = "local")]
     Mirrors(meridian_chaos::processes::mirrors::MirrorsArgs),
     /// Send Redis commands while leaders are killed and partitioned, and check that each takes effect at most once.
-    #[cfg(feature = "local")]
     Redis(meridian_chaos::processes::redis::RedisArgs),
     /// Check that a watch delivers every change exactly once and in order while leaders are killed.
-    #[cfg(feature = "local")]
     Watch(meridian_chaos::processes::watch::WatchArgs),
 }
 
@@ -266,43 +249,28 @@ fn print_report(lines: Result<Vec<String>, String>) -> std::io::Result<bool> {
 
 fn main() -> ExitCode {
     let result = match Cli::parse().command {
-        Command::Wan => print_report(meridian_chaos::wan::report()),
-        Command::Scale => print_report(meridian_chaos::scale::report()),
+        Command::Wan => print_report(meridian_sim::wan::report()),
+        Command::Scale => print_report(meridian_sim::scale::report()),
         Command::Sim(sim) => run_sim(&sim),
         Command::Swarm(swarm) => run_swarm(&swarm),
-        #[cfg(feature = "local")]
         Command::Local(args) => return meridian_chaos::processes::main(&args),
-        #[cfg(feature = "local")]
         Command::Drive(args) => return meridian_chaos::workloads::main(&args),
-        #[cfg(feature = "local")]
         Command::Bank(args) => return meridian_chaos::processes::bank_main(&args),
-        #[cfg(feature = "local")]
         Command::Locks(args) => return meridian_chaos::processes::locks::main(&args),
-        #[cfg(feature = "local")]
         Command::Contend(args) => return meridian_chaos::processes::locks::contend(&args),
-        #[cfg(feature = "local")]
         Command::Modes(args) => return meridian_chaos::processes::modes::main(&args),
-        #[cfg(feature = "local")]
         Command::Drain(args) => return meridian_chaos::processes::catch_up::main(&args),
-        #[cfg(feature = "local")]
         Command::Cache(args) => return meridian_chaos::processes::cache::main(&args),
-        #[cfg(feature = "local")]
         Command::Leader(args) => return meridian_chaos::processes::failover::main(&args),
-        #[cfg(feature = "local")]
         Command::Redis(args) => return meridian_chaos::processes::redis::main(&args),
-        #[cfg(feature = "local")]
         Command::Mirrors(args) => return meridian_chaos::processes::mirrors::main(&args),
-        #[cfg(feature = "local")]
         Command::Lag(args) => return meridian_chaos::processes::lag::main(&args),
-        #[cfg(feature = "local")]
         Command::Watch(args) => return meridian_chaos::processes::watch::main(&args),
         Command::ZoneLoss { seeds } => Ok(compare_zone_losses(seeds)),
         Command::Check(check) => return check_file(&check.file, check.workload),
         Command::Run(args) => return experiments::run(&args),
         Command::Compare(args) => return experiments::compare(&args),
-        #[cfg(feature = "local")]
         Command::Heal => return experiments::heal(),
-        #[cfg(feature = "local")]
         Command::Soak(args) => return experiments::soak(&args),
     };
     match result {

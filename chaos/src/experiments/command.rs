@@ -18,15 +18,15 @@ use std::process::ExitCode;
 
 use az::SaturatingAs;
 use clap::{Args, ValueEnum};
+use meridian_sim::injected_bugs::InjectedBug;
+use meridian_sim::run::build_commit;
+use meridian_sim::trace::TraceWriter;
 
 use super::experiment::Experiment;
 use super::outcome::{ExperimentOutcome, FORMAT, GuaranteeStatus, KeyspaceRun, ZoneSeries};
 use super::simulated::SimulatedTrial;
 use super::text_report::{check_writable, report_outcome};
 use super::{builtin, file};
-use crate::sim::injected_bugs::InjectedBug;
-use crate::sim::run::build_commit;
-use crate::sim::trace::TraceWriter;
 
 /// Runs an experiment and reports which guarantees held.
 #[derive(Clone, Debug, Args)]
@@ -98,10 +98,8 @@ enum RunTarget {
     /// In the deterministic simulator, in virtual time. The same seed reproduces the same run.
     Sim,
     /// On `kv-node` processes that are started on this machine for the experiment.
-    #[cfg(feature = "local")]
     Local,
     /// On the Docker containers started by `make up`.
-    #[cfg(feature = "local")]
     Docker,
 }
 
@@ -109,9 +107,7 @@ impl RunTarget {
     const fn name(self) -> &'static str {
         match self {
             Self::Sim => "sim",
-            #[cfg(feature = "local")]
             Self::Local => "local",
-            #[cfg(feature = "local")]
             Self::Docker => "docker",
         }
     }
@@ -134,7 +130,6 @@ pub fn run(args: &RunArgs) -> ExitCode {
             return Ok(ExitCode::SUCCESS);
         }
         check_writable(args.report.as_deref())?;
-        #[cfg(feature = "local")]
         let experiment = match args.on {
             RunTarget::Docker => super::real::adapt_to_containers(&experiment)?,
             RunTarget::Sim | RunTarget::Local => experiment,
@@ -157,7 +152,6 @@ pub fn compare(args: &CompareArgs) -> ExitCode {
 
 /// Implements `kv-chaos heal`: stops the nodes and restores the containers that killed experiments
 /// left behind.
-#[cfg(feature = "local")]
 pub fn heal() -> ExitCode {
     let healed = super::real::kill_all().and_then(|stopped| {
         println!("stopped {stopped} nodes left behind by earlier experiments");
@@ -205,7 +199,6 @@ fn load_experiment(name: &str) -> Result<Experiment, String> {
 fn run_seeds(args: &RunArgs, experiment: &Experiment) -> Result<ExperimentOutcome, String> {
     let parallelism = match args.on {
         RunTarget::Sim => std::thread::available_parallelism().map_or(1, std::num::NonZero::get),
-        #[cfg(feature = "local")]
         RunTarget::Local | RunTarget::Docker => 1,
     };
     let seeds: Vec<u64> = (args.seed..).take(seed_count(args.seeds)).collect();
@@ -267,7 +260,6 @@ fn run_seed(
             };
             Ok(trial.run(TraceWriter::default()))
         }
-        #[cfg(feature = "local")]
         RunTarget::Local | RunTarget::Docker => {
             let trial = super::real::RealTrial {
                 experiment,

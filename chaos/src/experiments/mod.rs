@@ -23,7 +23,6 @@ mod guarantee_coverage;
 mod html_report;
 mod outages;
 pub mod outcome;
-#[cfg(feature = "local")]
 mod real;
 mod recorded_op;
 mod simulated;
@@ -32,10 +31,8 @@ mod text_report;
 mod time_series;
 mod unreplicated_writes;
 
-#[cfg(feature = "local")]
 pub use command::heal;
 pub use command::{CompareArgs, RunArgs, compare, run};
-#[cfg(feature = "local")]
 pub use real::soak::{SoakArgs, soak};
 
 use experiment::{Experiment, ExperimentKeyspace};

@@ -8,12 +8,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use meridian_sim::serializability::OperationStatus;
+use meridian_sim::serializability::anomaly::Finding;
+use meridian_sim::serializability::bank::{
+    self, BankRead, FinalBankState, InitialBalances, Transfer,
+};
+
 use super::HistoryError;
 use super::edn::Edn;
 use super::jepsen_log::{self, JepsenOperation};
-use crate::serializability::OperationStatus;
-use crate::serializability::anomaly::Finding;
-use crate::serializability::bank::{self, BankRead, FinalBankState, InitialBalances, Transfer};
 
 /// The Jepsen function name (`:f`) of the operation that moves money between two accounts.
 pub const TRANSFER: &str = "transfer";

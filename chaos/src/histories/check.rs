@@ -4,9 +4,10 @@
 use std::fmt;
 use std::str::FromStr;
 
+use meridian_sim::serializability::{self, Finding};
+
 use super::transactions::{self, KeyType};
 use super::{HistoryError, bank_transfers, jepsen_log, registers, set_additions};
-use crate::serializability::{self, Finding};
 
 /// The kind of operations that the clients in a history performed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -8,9 +8,10 @@
 use std::collections::BTreeMap;
 use std::io::{self, Write};
 
+use meridian_sim::serializability::OperationStatus;
+
 use super::HistoryError;
 use super::edn::Edn;
-use crate::serializability::OperationStatus;
 
 /// One operation of a Jepsen history, from its invocation to its completion.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::io::{self, Write};
 
 use az::SaturatingAs;
+use meridian_sim::serializability::OperationStatus;
+use meridian_sim::serializability::anomaly::Finding;
+use meridian_sim::serializability::linearizability::{
+    self, LinearizabilityVerdict, RegisterAction, RegisterOperation,
+};
 use serde::{Deserialize, Serialize};
 
 use super::HistoryError;
-use crate::serializability::OperationStatus;
-use crate::serializability::anomaly::Finding;
-use crate::serializability::linearizability::{
-    self, LinearizabilityVerdict, RegisterAction, RegisterOperation,
-};
 
 /// The type of a single-key operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -3,12 +3,13 @@
 
 use std::collections::BTreeSet;
 
+use meridian_sim::serializability::OperationStatus;
+use meridian_sim::serializability::anomaly::Finding;
+use meridian_sim::serializability::sets::{self, SetAdd};
+
 use super::HistoryError;
 use super::edn::Edn;
 use super::jepsen_log::{self, JepsenOperation};
-use crate::serializability::OperationStatus;
-use crate::serializability::anomaly::Finding;
-use crate::serializability::sets::{self, SetAdd};
 
 /// The Jepsen function name (`:f`) of the operation that adds an element to the set.
 pub const ADD: &str = "add";

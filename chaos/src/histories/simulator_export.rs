@@ -8,16 +8,16 @@
 
 use meridian_causal::{Content, SiblingSet};
 use meridian_core::api::request::{ReadLevel, ReadResult};
+use meridian_sim::history::{ClientAction, Operation, OperationOutcome};
+use meridian_sim::keyspace_history::is_in_first_era;
+use meridian_sim::run::RunReport;
+use meridian_sim::serializability::{MicroOp, Txn};
+use meridian_sim::transact::anomaly_checks;
+use meridian_sim::transact::program::TxnProgram;
 
 use super::check::Workload;
 use super::registers::{RecordStatus, RegisterOp, RegisterRecord};
 use super::{registers, transactions};
-use crate::serializability::{MicroOp, Txn};
-use crate::sim::history::{ClientAction, Operation, OperationOutcome};
-use crate::sim::keyspace_history::is_in_first_era;
-use crate::sim::run::RunReport;
-use crate::sim::transact::anomaly_checks;
-use crate::sim::transact::program::TxnProgram;
 
 /// The size of each zone's range of key numbers. A zone's keys start at a multiple of this value.
 const KEYS_PER_ZONE: u64 = 1_000_000;

@@ -7,10 +7,11 @@
 use std::collections::BTreeMap;
 use std::io::{self, Write};
 
+use meridian_sim::serializability::{MicroOp, OperationStatus, Txn};
+
 use super::HistoryError;
 use super::edn::Edn;
 use super::jepsen_log::{self, JepsenOperation};
-use crate::serializability::{MicroOp, OperationStatus, Txn};
 
 /// The data type of a key in a transaction history: list or register. It must be inferred, because
 /// a read has the same syntax for both types.

@@ -18,17 +18,17 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use meridian_cluster::topology::ClusterShape;
+use meridian_cluster::{Cluster, ClusterConfig};
+use meridian_sim::serializability::Anomaly;
+use meridian_sim::serializability::anomaly::Finding;
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
 
-use super::cluster::{Cluster, ClusterConfig};
 use super::harness::{ClientThreads, report_error, run_in_temp_dir};
-use super::topology::ClusterShape;
 use crate::histories::check::HistoryCheckResult;
 use crate::histories::check_output::print_result;
 use crate::histories::{bank_transfers, jepsen_log};
-use crate::serializability::Anomaly;
-use crate::serializability::anomaly::Finding;
 use crate::workloads::{BankRun, WorkloadSession, WorkloadSettings, drive_bank};
 
 /// The timeout of a client call. It is longer than a zone needs to elect a new leader.

@@ -17,10 +17,10 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use meridian_sim::run::build_commit;
 use serde::Serialize;
 
 use super::harness::{ClientThreads, PRINTED_VIOLATIONS_MAX, run_in_temp_dir};
-use crate::sim::run::build_commit;
 
 /// The broken guarantees and the missed performance targets that an experiment found.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]

@@ -11,10 +11,9 @@
 use std::path::Path;
 use std::process::ExitCode;
 
+use meridian_cluster::shutdown_signals::ShutdownSignals;
 use tempfile::TempDir;
 use tokio::runtime::{Builder, Runtime};
-
-use super::shutdown_signals::ShutdownSignals;
 
 /// The maximum number of violations that are printed.
 pub(super) const PRINTED_VIOLATIONS_MAX: usize = 20;

@@ -13,19 +13,19 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use meridian_client::DEFAULT_KEYSPACE;
+use meridian_cluster::topology::TopologyNode;
+use meridian_cluster::{Cluster, ClusterConfig};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use tokio::task::JoinHandle;
 
 use super::acked_writes::{WriteAttempt, WriteLedger};
-use super::cluster::{Cluster, ClusterConfig};
 use super::convergence_checks::{check_zone, wait_for_convergence};
 use super::harness::{ClientThreads, Harness, report_error, report_violations};
 use super::kill_experiment_args::KillExperimentArgs;
 use super::lossy_fs::disk::LostChanges;
 use super::lossy_fs::{LossyDisk, unavailable_reason};
 use super::recording_writer::RecordingWriter;
-use super::topology::TopologyNode;
 
 /// The timeout of a writer's operation.
 const WRITE_TIME_MAX: Duration = Duration::from_secs(3);

@@ -3,8 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-
-use super::topology::ClusterShape;
+use meridian_cluster::topology::ClusterShape;
 
 /// Kills real processes under load, and checks that no acknowledged write is lost.
 #[derive(Clone, Debug, Args)]

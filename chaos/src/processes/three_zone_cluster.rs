@@ -12,10 +12,10 @@ use az::SaturatingAs;
 use meridian_client::proto::admin::v1 as admin;
 use meridian_client::proto::kv::v1::read_level::Kind;
 use meridian_client::{Admin, Client, Error, NodeAdmin};
+use meridian_cluster::topology::ClusterShape;
+use meridian_cluster::{Cluster, ClusterConfig};
 
-use super::cluster::{Cluster, ClusterConfig};
 use super::timed_client::{TimedClient, read_level_of};
-use super::topology::ClusterShape;
 
 /// The pairs of zones, in the order in which their delays are specified: 1-2, 2-3, 1-3.
 pub(super) const PAIRS: [(usize, usize); 3] = [(0, 1), (1, 2), (0, 2)];

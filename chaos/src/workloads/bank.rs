@@ -11,6 +11,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use meridian_client::{Error, KeyRange, ScanQuery, Txn as Attempt, TxnOptions, Versions, View};
+use meridian_sim::rng::RandomDraws;
+use meridian_sim::serializability::OperationStatus;
+use meridian_sim::serializability::bank::Transfer;
 use rand::rngs::SmallRng;
 
 use super::retry::with_retries;
@@ -20,9 +23,6 @@ use super::workers::{self, Worker};
 use crate::histories::bank_transfers::{self, READ, RECEIPTS, TRANSFER};
 use crate::histories::edn::Edn;
 use crate::histories::jepsen_log::{JepsenOperation, JepsenProcess};
-use crate::serializability::OperationStatus;
-use crate::serializability::bank::Transfer;
-use crate::sim::rng::RandomDraws;
 
 /// The initial balance of each account.
 const INITIAL_BALANCE: i64 = 100;

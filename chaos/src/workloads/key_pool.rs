@@ -4,10 +4,9 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use meridian_sim::rng::RandomDraws;
 use parking_lot::Mutex;
 use rand::rngs::SmallRng;
-
-use crate::sim::rng::RandomDraws;
 
 /// The number of writes to a key after which a new key replaces it.
 const WRITES_MAX: u32 = 64;
@@ -66,7 +65,7 @@ impl KeyPool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sim::rng::RngStreams;
+    use meridian_sim::rng::RngStreams;
 
     #[test]
     fn key_is_replaced_after_the_write_limit_and_values_are_unique() {

@@ -7,13 +7,13 @@
 use std::collections::BTreeMap;
 
 use meridian_client::{Error, Intent, ReadLevel, ReadOptions, WriteOptions, Written};
+use meridian_sim::rng::RandomDraws;
+use meridian_sim::serializability::OperationStatus;
 use rand::rngs::SmallRng;
 
 use super::session::{WorkloadSession, write_status};
 use super::workers::{self, Worker};
 use crate::histories::registers::{RecordStatus, RegisterOp, RegisterRecord};
-use crate::serializability::OperationStatus;
-use crate::sim::rng::RandomDraws;
 
 /// The minimum number of keys if `--keys` is not given. With many clients, the default grows to one
 /// key per `CLIENTS_PER_KEY` clients, because with more concurrent writers per key the

@@ -12,6 +12,9 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use meridian_client::{Client, ReadLevel};
+use meridian_cluster::shutdown_signals::ShutdownSignals;
+use meridian_sim::serializability::anomaly::Finding;
+use meridian_sim::serializability::{self, Anomaly, Txn};
 
 use super::args::DriveArgs;
 use super::session::{WorkloadSession, WorkloadSettings};
@@ -20,9 +23,6 @@ use crate::histories::check::{HistoryCheckResult, Workload, check_registers, che
 use crate::histories::check_output::print_result;
 use crate::histories::transactions::KeyType;
 use crate::histories::{bank_transfers, jepsen_log, registers, transactions};
-use crate::processes::shutdown_signals::ShutdownSignals;
-use crate::serializability::anomaly::Finding;
-use crate::serializability::{self, Anomaly, Txn};
 
 /// The timeout of one client call.
 const CALL_TIME_MAX: Duration = Duration::from_secs(3);

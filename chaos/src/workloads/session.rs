@@ -7,11 +7,11 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use az::SaturatingAs;
 use meridian_client::{Client, Effect, Error, Versions};
+use meridian_sim::rng::RngStreams;
+use meridian_sim::serializability::OperationStatus;
 use parking_lot::Mutex;
 
 use crate::histories::operation_sample::OperationSample;
-use crate::serializability::OperationStatus;
-use crate::sim::rng::RngStreams;
 
 /// The parameters of a workload.
 #[derive(Clone, Copy, Debug)]

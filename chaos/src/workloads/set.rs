@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use meridian_client::{Error, ScanQuery, WriteOptions};
+use meridian_sim::serializability::OperationStatus;
 
 use super::retry::with_retries;
 use super::session::{WorkloadSession, write_status};
@@ -13,7 +14,6 @@ use super::workers::{self, Worker};
 use crate::histories::edn::Edn;
 use crate::histories::jepsen_log::{JepsenOperation, JepsenProcess};
 use crate::histories::set_additions::{ADD, READ};
-use crate::serializability::OperationStatus;
 
 struct SetWorker {
     session: WorkloadSession,

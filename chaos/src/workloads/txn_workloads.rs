@@ -9,6 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_client::{Error, Txn as Attempt, TxnOptions};
+use meridian_sim::rng::RandomDraws;
+use meridian_sim::serializability::{MicroOp, OperationStatus, Txn};
 use rand::rngs::SmallRng;
 
 use super::key_pool::KeyPool;
@@ -16,8 +18,6 @@ use super::session::{WorkloadSession, write_status};
 use super::workers::{self, Worker};
 use crate::histories::jepsen_log::JepsenProcess;
 use crate::histories::transactions::KeyType;
-use crate::serializability::{MicroOp, OperationStatus, Txn};
-use crate::sim::rng::RandomDraws;
 
 /// The default number of keys in use at any time.
 const DEFAULT_KEYS: u64 = 12;

@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
+use meridian_sim::serializability::OperationStatus;
 use tokio::task::JoinSet;
 
 use super::session::WorkloadSession;
-use crate::serializability::OperationStatus;
 
 /// The pause after a failed operation, so that clients do not send requests in a tight loop while
 /// the cluster has no leader.

@@ -1,5 +1,4 @@
 //! Tests that `kv-chaos` ignores no option.
-#![cfg(feature = "local")]
 
 use std::process::Command;
 

@@ -1,5 +1,4 @@
-//! Integration tests of the simulator, the checkers and the experiments, and checks of the
-//! repository's structure and docs.
+//! Tests of `kv-chaos` on real processes, and checks of the repository's structure and docs.
 //!
 //! They share one binary, because each additional binary is compiled and linked separately.
 #![expect(
@@ -8,36 +7,7 @@
     reason = "a test may panic"
 )]
 
-mod alter;
 mod architecture;
-mod backups;
-mod caches;
-mod catch_up;
-mod collections;
 mod command_line;
-mod corruption;
-mod determinism;
-mod disasters;
-mod disk_full;
-mod disk_replacement;
 mod doc_links;
-mod guarantees;
 mod local;
-mod membership;
-mod node_deaths;
-mod partial_partition;
-mod promotion;
-mod rebuilds;
-mod recorded_seeds;
-mod results;
-mod retained_copies;
-mod scripted_recovery;
-mod snapshot;
-mod splits;
-mod stale_disks;
-mod sync;
-mod upgrades;
-#[cfg(test)]
-mod wan;
-mod zone_losses;
-mod zone_retirement;

@@ -73,7 +73,6 @@ pub fn parse(name: &str, text: &str) -> Result<Experiment, FileError> {
 }
 
 /// Parses `experiment` again, with `nodes` nodes in each zone.
-#[cfg(feature = "local")]
 pub(super) fn with_nodes(experiment: &Experiment, nodes: u16) -> Result<Experiment, FileError> {
     parse_with_nodes(&experiment.name, &experiment.text, Some(nodes))
 }

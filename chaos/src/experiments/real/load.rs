@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use meridian_client::{Client, ReadLevel, ReadOptions};
 use meridian_core::catalog::Mode;
+use meridian_sim::serializability::Txn;
 use tokio::task::{JoinHandle, JoinSet};
 
 use super::op_classifier::OpClassifier;
@@ -24,7 +25,6 @@ use crate::histories::registers::RegisterRecord;
 use crate::histories::transactions::KeyType;
 use crate::processes::acked_writes::{WriteAttempt, WriteLedger};
 use crate::processes::recording_writer::RecordingWriter;
-use crate::serializability::Txn;
 use crate::workloads::{self, WorkloadSession, WorkloadSettings};
 
 /// The number of accounts between which the bank workload transfers money.

@@ -35,6 +35,7 @@ use std::time::Duration;
 
 use az::SaturatingAs;
 use meridian_client::{ReadLevel, WriteOptions};
+use meridian_cluster::shutdown_signals::ShutdownSignals;
 use meridian_core::catalog::Mode;
 
 use super::experiment::{Experiment, ExperimentKeyspace};
@@ -43,7 +44,6 @@ use super::outcome::KeyspaceRun;
 use super::{time_series, unreplicated_writes};
 use crate::processes::acked_writes::WriteLedger;
 use crate::processes::convergence_checks::{check_zone, wait_for_convergence};
-use crate::processes::shutdown_signals::ShutdownSignals;
 use backend::ClusterBackend;
 pub(super) use containers::adapt_to_containers;
 pub(super) use containers::undo::restore_containers;

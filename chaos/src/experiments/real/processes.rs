@@ -5,14 +5,14 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use meridian_client::Client;
+use meridian_cluster::topology::{ClusterShape, TopologyNode};
+use meridian_cluster::{Cluster, ClusterConfig};
 
 use super::backend::ClusterBackend;
 use super::fault_timeline::schedule_steps;
 use super::{RealTrial, error_text, orphaned_nodes, until_interrupted};
 use crate::experiments::experiment::ClusterTopology;
 use crate::experiments::outcome::KeyspaceRun;
-use crate::processes::cluster::{Cluster, ClusterConfig};
-use crate::processes::topology::{ClusterShape, TopologyNode};
 
 impl RealTrial<'_> {
     /// Runs the experiment for this keyspace on local node processes, which stop when the run ends.

@@ -4,6 +4,9 @@
 //! left to the simulator, and the verdict states this.
 
 use meridian_core::catalog::Mode;
+use meridian_sim::serializability;
+use meridian_sim::serializability::OperationStatus;
+use meridian_sim::serializability::anomaly::Finding;
 
 use super::RealTrial;
 use super::load::ClientHistory;
@@ -14,9 +17,6 @@ use crate::experiments::guarantee_coverage::{FaultPeriod, GuaranteeAssessment, G
 use crate::experiments::outcome::GuaranteeVerdict;
 use crate::histories::bank_transfers;
 use crate::histories::registers::{self, RecordStatus, RegisterOp, RegisterRecord};
-use crate::serializability;
-use crate::serializability::OperationStatus;
-use crate::serializability::anomaly::Finding;
 
 /// Maximum number of counterexample lines that are kept.
 const COUNTEREXAMPLE_LINES_MAX: usize = 50;

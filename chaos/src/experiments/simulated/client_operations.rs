@@ -5,15 +5,15 @@ use std::collections::BTreeSet;
 use meridian_causal::SiblingSet;
 use meridian_core::api::request::{ReadLevel, ReadResult};
 use meridian_core::catalog::Mode;
+use meridian_sim::history::{ClientAction, Operation, OperationOutcome};
+use meridian_sim::run::RunReport;
+use meridian_sim::serializability::OperationStatus;
+use meridian_sim::transact::anomaly_checks::TxnRecord;
 
 use super::OPERATION_TIMEOUT_NS;
 use crate::experiments::outcome::OpKind;
 use crate::experiments::recorded_op::RecordedOp;
 use crate::histories::operation_sample::OperationSample;
-use crate::serializability::OperationStatus;
-use crate::sim::history::{ClientAction, Operation, OperationOutcome};
-use crate::sim::run::RunReport;
-use crate::sim::transact::anomaly_checks::TxnRecord;
 
 /// Returns all operations and transactions that the clients observed.
 pub(super) fn collect_operations(report: &RunReport, mode: Mode) -> Vec<RecordedOp> {

@@ -5,14 +5,14 @@ use meridian_causal::ZoneId;
 use meridian_core::api::node_condition::NodeCondition;
 use meridian_core::api::request::AlterAction;
 use meridian_core::catalog::{Mode, PolicyChange};
+use meridian_sim::fault_script::ScriptedFault;
+use meridian_sim::nemesis::FaultAction;
+use meridian_sim::node::zone_id;
+use meridian_sim::rng::{MS, SEC};
 
 use super::BOOTSTRAP_NS;
 use crate::experiments::experiment::{ClusterTopology, Fault, FaultTarget, FaultType};
 use crate::experiments::file::RESTART_EVERY_MS;
-use crate::sim::fault_script::ScriptedFault;
-use crate::sim::nemesis::FaultAction;
-use crate::sim::node::zone_id;
-use crate::sim::rng::{MS, SEC};
 
 /// The downtime of each node in a rolling restart.
 const RESTART_DOWNTIME_NS: u64 = SEC;

@@ -12,6 +12,16 @@ use meridian_core::api::request::ReadLevel;
 use meridian_core::catalog::Mode;
 use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_core::config::{ConfigurableLimits, InjectedBugs};
+use meridian_sim::fault_script::{ScriptedFault, count_alters};
+use meridian_sim::nemesis::FaultKind;
+use meridian_sim::node::zone_id;
+use meridian_sim::rng::{MS, SEC};
+use meridian_sim::run::run_scenario;
+use meridian_sim::scenario::{
+    DiskProfile, FaultProfile, NetworkProfile, OperationMix, RunOptions, Scenario, Topology,
+    WorkloadProfile,
+};
+use meridian_sim::trace::TraceWriter;
 
 use super::experiment::{
     ClusterTopology, Experiment, ExperimentKeyspace, ExperimentLoad, ReadConsistency,
@@ -19,16 +29,6 @@ use super::experiment::{
 use super::outcome::KeyspaceRun;
 use super::time_series::OPERATION_TIMEOUT_NS;
 use super::{time_series, unreplicated_writes};
-use crate::sim::fault_script::{ScriptedFault, count_alters};
-use crate::sim::nemesis::FaultKind;
-use crate::sim::node::zone_id;
-use crate::sim::rng::{MS, SEC};
-use crate::sim::run::run_scenario;
-use crate::sim::scenario::{
-    DiskProfile, FaultProfile, NetworkProfile, OperationMix, RunOptions, Scenario, Topology,
-    WorkloadProfile,
-};
-use crate::sim::trace::TraceWriter;
 use client_operations::{collect_operations, count_keys_in_conflict};
 use faults::script_fault;
 use verdicts::build_verdicts;

@@ -5,6 +5,13 @@ use meridian_causal::Content;
 use meridian_core::api::request::ReadLevel;
 use meridian_core::catalog::{Mode, Policy};
 use meridian_core::ids::KeyspaceId;
+use meridian_sim::history::{ClientAction, Operation, OperationOutcome};
+use meridian_sim::keyspace_history::is_in_first_era;
+use meridian_sim::node::zone_id;
+use meridian_sim::run::RunReport;
+use meridian_sim::serializability::OperationStatus;
+use meridian_sim::serializability::anomaly::Finding;
+use meridian_sim::violation::Violation;
 
 use super::{BOOTSTRAP_NS, SimulatedTrial, to_read_level};
 use crate::experiments::counterexample::format_counterexample;
@@ -14,13 +21,6 @@ use crate::experiments::outcome::GuaranteeVerdict;
 use crate::experiments::recorded_op::RecordedOp;
 use crate::histories::registers;
 use crate::histories::simulator_export::{REGISTER_PREFIX, register_records};
-use crate::serializability::OperationStatus;
-use crate::serializability::anomaly::Finding;
-use crate::sim::history::{ClientAction, Operation, OperationOutcome};
-use crate::sim::keyspace_history::is_in_first_era;
-use crate::sim::node::zone_id;
-use crate::sim::run::RunReport;
-use crate::sim::violation::Violation;
 
 /// Returns the verdict for each guarantee. The simulator stops at the first violation, so all other
 /// guarantees are then reported as not tried.

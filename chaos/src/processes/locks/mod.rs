@@ -19,11 +19,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use meridian_cluster::topology::ClusterShape;
+use meridian_cluster::{Cluster, ClusterConfig};
 use tokio::net::UnixListener;
 
-use super::cluster::{Cluster, ClusterConfig};
 use super::harness::{ClientThreads, report_error, report_violations, run_in_temp_dir};
-use super::topology::ClusterShape;
 use fenced_register::FencedRegister;
 
 pub use contender::contend;

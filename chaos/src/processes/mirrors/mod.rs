@@ -29,13 +29,13 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use meridian_client::proto::admin::v1 as admin;
+use meridian_cluster::node_process::log_tail;
+use meridian_cluster::topology::TopologyNode;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
 use super::experiment_runner::ExperimentRunner;
-use super::node_process::log_tail;
 use super::three_zone_cluster::{ThreeZoneCluster, ThreeZoneOptions, error_text, three_delays};
-use super::topology::TopologyNode;
 use readers::MirrorReaders;
 use report::MirrorsReport;
 use writers::{HomeZoneWriters, WriteSummary};

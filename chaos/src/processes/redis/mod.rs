@@ -26,6 +26,7 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use meridian_client::proto::admin::v1 as admin;
+use meridian_cluster::topology::TopologyNode;
 use rand::rngs::SmallRng;
 use rand::seq::SliceRandom as _;
 use rand::{Rng, SeedableRng};
@@ -36,7 +37,6 @@ use tokio::time::sleep;
 use super::experiment_runner::{ExperimentFailures, ExperimentReport, ExperimentRunner};
 use super::shard_leaders::newest_leader;
 use super::three_zone_cluster::{ThreeZoneCluster, ThreeZoneOptions, error_text};
-use super::topology::TopologyNode;
 use connection::NonRetryingConnection;
 use hot_keys::HotOperation;
 use workload::{RedisOperation, ReplyOutcome, SHARED_KEY};

@@ -19,13 +19,13 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use meridian_client::{Client, Revision, Watch, WatchQuery};
+use meridian_cluster::topology::{ClusterShape, TopologyNode};
+use meridian_cluster::{Cluster, ClusterConfig};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-use super::cluster::{Cluster, ClusterConfig};
 use super::harness::{ClientThreads, report_error, report_violations, run_in_temp_dir};
 use super::shard_leaders::newest_leader;
-use super::topology::{ClusterShape, TopologyNode};
 use sequence_checker::SequenceChecker;
 use writers::{FinalKeyState, WriterProgress};
 

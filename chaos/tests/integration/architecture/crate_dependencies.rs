@@ -16,14 +16,36 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("node/health-summary", &["meridian-proto"]),
     ("cli/backup", &["meridian-causal", "meridian-proto"]),
     (
+        "node/server",
+        &[
+            "meridian-causal",
+            "meridian-core",
+            "meridian-health-summary",
+            "meridian-proto",
+            "meridian-storage",
+            "meridian-tls",
+        ],
+    ),
+    (
+        "node/redis",
+        &[
+            "meridian-causal",
+            "meridian-core",
+            "meridian-health-summary",
+            "meridian-node-server",
+            "meridian-proto",
+            "meridian-storage",
+        ],
+    ),
+    (
         "node",
         &[
-            "meridian-health-summary",
             "meridian-causal",
-            "meridian-storage",
             "meridian-core",
+            "meridian-node-redis",
+            "meridian-node-server",
             "meridian-proto",
-            "meridian-client",
+            "meridian-storage",
             "meridian-tls",
         ],
     ),
@@ -37,10 +59,16 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
         ],
     ),
     ("python", &["meridian-client"]),
+    (
+        "chaos/sim",
+        &["meridian-causal", "meridian-core", "meridian-storage"],
+    ),
+    ("chaos/cluster", &["meridian-client", "meridian-tls"]),
+    ("benches", &["meridian-client", "meridian-cluster"]),
 ];
 
 /// The crates that may depend on any workspace crate.
-const UNRESTRICTED_CRATES: &[&str] = &["chaos", "benches"];
+const UNRESTRICTED_CRATES: &[&str] = &["chaos"];
 
 #[test]
 fn crates_depend_only_on_allowed_workspace_crates() {

@@ -15,16 +15,20 @@ use super::{collect_rust_files, root};
 const CYCLE_FILES_MAX: &[(&str, usize)] = &[
     ("cli/backup", 1),
     ("chaos", 4),
+    ("chaos/cluster", 1),
+    ("chaos/sim", 4),
     ("cli", 3),
     ("client", 5),
     ("node/health-summary", 1),
     ("node", 5),
+    ("node/redis", 5),
+    ("node/server", 5),
     ("node/core", 13),
     ("proto/tls", 1),
 ];
 
 /// A type whose imports are ignored, because many files add their own `impl` blocks to it.
-const SHARED_TYPE: &str = "sim::world::World";
+const SHARED_TYPE: &str = "world::World";
 
 /// Returns `from` and all modules that it depends on, directly or indirectly.
 fn reachable_from(

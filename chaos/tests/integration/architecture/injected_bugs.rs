@@ -73,5 +73,5 @@ fn shipped_binaries_do_not_enable_injected_bugs() {
 
 #[test]
 fn a_feature_enabled_by_an_indirect_dependency_is_found() {
-    assert!(enablers("benches").contains("chaos: dependency meridian-core"));
+    assert!(enablers("chaos").contains("chaos/sim: dependency meridian-core"));
 }

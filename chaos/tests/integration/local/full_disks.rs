@@ -8,11 +8,11 @@ use std::future::Future;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use meridian_chaos::processes::cluster::{Cluster, ClusterConfig};
 use meridian_chaos::processes::lossy_fs::{LossyDisk, unavailable_reason};
-use meridian_chaos::processes::topology::ClusterShape;
 use meridian_client::proto::admin::v1::{StatusRequest, StatusResponse};
 use meridian_client::{Client, Error, Health, ReadOptions, WriteOptions};
+use meridian_cluster::topology::ClusterShape;
+use meridian_cluster::{Cluster, ClusterConfig};
 
 use super::{CLUSTER_LOCK, node_binary};
 

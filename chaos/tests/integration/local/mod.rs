@@ -4,7 +4,6 @@
 //! The tests check that each experiment runs, makes the expected observations, and finds no
 //! violated guarantee. They do not check performance targets, because an unoptimized build on a
 //! busy machine gives no meaningful figures.
-#![cfg(feature = "local")]
 
 mod full_disks;
 

@@ -9,6 +9,8 @@ use std::time::Duration;
 
 use az::SaturatingAs;
 use meridian_client::Client;
+use meridian_cluster::topology::ClusterShape;
+use meridian_cluster::{Cluster, ClusterConfig};
 use meridian_tls::Dialer;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -24,8 +26,6 @@ use crate::experiments::file;
 use crate::experiments::outcome::FaultSummary;
 use crate::experiments::real::live_cluster::LiveCluster;
 use crate::experiments::real::{error_text, orphaned_nodes, until_interrupted};
-use crate::processes::cluster::{Cluster, ClusterConfig};
-use crate::processes::topology::ClusterShape;
 
 /// The default of the client library.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(5);

@@ -5,9 +5,8 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use clap::{Args, value_parser};
+use meridian_cluster::Cluster;
 use meridian_tls::{CertFiles, CertReloader, Dialer};
-
-use crate::processes::cluster::Cluster;
 
 const CERT: &str = "certs/experiment.crt";
 
@@ -78,7 +77,7 @@ impl Kv {
                 .map_err(|error| format!("cannot find {}: {error}", program.display()))?,
             dir,
             endpoints: in_first_zone
-                .map(crate::processes::topology::TopologyNode::addr)
+                .map(meridian_cluster::topology::TopologyNode::addr)
                 .collect::<Vec<_>>()
                 .join(","),
         })

@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use meridian_cluster::Cluster;
 use serde_json::Value;
 use tokio::time::sleep;
 
@@ -11,7 +12,6 @@ use super::setup::{ASYNC, Kv, SNAPSHOT, SYNC, SoakArgs};
 use crate::experiments::experiment::FaultTarget;
 use crate::experiments::real::fault_timeline::TimelineStep;
 use crate::experiments::real::live_cluster::LiveCluster;
-use crate::processes::cluster::Cluster;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum SoakStep {

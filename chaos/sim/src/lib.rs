@@ -1,0 +1,53 @@
+//! A deterministic cluster simulator. One seed drives all nodes, disks, clocks and clients, the
+//! network and the nemesis.
+//!
+//! The simulator runs the real core and does not reimplement any of its rules. A run uses no wall
+//! clock, thread or socket. The modules `checkers` and `serializability` check the responses that
+//! the clients received, with one file per guarantee. A checker never relies on the code under test to
+//! confirm that this code is correct.
+//!
+//! Invariant: a run is a function of its [`RunOptions`](scenario::RunOptions). The determinism
+//! test, which runs the same seed twice, fails if this is violated.
+//!
+//! Start with `scenario` (the configuration derived from a seed), `world` (the event loop) and
+//! `node` (one simulated machine).
+
+pub mod backup;
+pub mod bandwidth;
+pub mod catch_up;
+pub mod checkers;
+pub mod client;
+pub mod cluster_clock;
+pub mod disaster;
+pub mod disk;
+pub mod event_queue;
+pub mod fault_script;
+pub mod forward_deliveries;
+pub mod hardware_clock;
+pub mod history;
+pub mod injected_bugs;
+pub mod key_prefixes;
+pub mod keyspace_history;
+mod machines;
+pub mod map_workload;
+pub mod member_workload;
+pub mod membership_plan;
+pub mod nemesis;
+pub mod network;
+pub mod node;
+pub mod operator_plan;
+pub mod parallel_seeds;
+pub mod replication_lag;
+pub mod rng;
+pub mod run;
+pub mod scale;
+pub mod scenario;
+pub mod serializability;
+pub mod trace;
+pub mod transact;
+pub mod violation;
+pub mod wan;
+pub mod wan_cluster;
+pub mod wire;
+pub mod world;
+pub mod zone_loss;

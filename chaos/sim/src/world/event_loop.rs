@@ -1,0 +1,441 @@
+//! The simulator's event loop: dispatches each event to its handler and drives the cores.
+
+use meridian_core::Input;
+use meridian_core::api::core_routing;
+use meridian_core::api::inputs_outputs::ReleasedRead;
+use meridian_core::api::peer_message::PeerMessage;
+use meridian_core::api::request::{Request, Response};
+use meridian_core::catalog::Sharding;
+use meridian_core::ids::RequestId;
+
+use super::World;
+use super::event::Event;
+use super::request_ids::{REBUILDS, SETTINGS};
+use crate::node::NextCoreStep;
+use crate::operator_plan;
+use crate::rng::{MS, RandomDraws, RngStreams};
+use crate::violation::{CheckerResult, Violation};
+use crate::wire::Link;
+
+impl World {
+    /// Starts every machine, and schedules the first events of the clients, the operator and the
+    /// fault injector.
+    pub(super) fn begin(&mut self) -> CheckerResult {
+        self.schedule_upgrades();
+        for node in 0..self.nodes.len() {
+            self.start_node(node)?;
+        }
+        for client in 0..self.clients.len() {
+            let pause = self.rng.between(0, 1000 * MS);
+            self.queue.after(pause, Event::WakeClient { client });
+        }
+        for (number, (at, _)) in self.scenario.script.iter().enumerate() {
+            self.queue.at(*at, Event::Scripted(number));
+        }
+        for (at, action) in
+            operator_plan::plan_actions(&self.scenario, RngStreams::new(self.scenario.seed))
+        {
+            self.queue.at(at, Event::Operate { action, attempt: 0 });
+        }
+        for client in 0..self.txn_clients.len() {
+            let pause = self.rng.between(0, 1000 * MS);
+            self.queue.after(pause, Event::WakeTxn { client });
+        }
+        self.schedule_backups();
+        self.schedule_counter_clients();
+        self.schedule_lock_clients();
+        self.schedule_cache_clients();
+        self.schedule_watchers();
+        self.schedule_wan_step();
+        self.schedule_death_step();
+        self.schedule_scrub_step();
+        self.schedule_zone_disk_loss();
+        self.schedule_zone_loss();
+        self.queue.at(self.nemesis.first_fault_at(), Event::Nemesis);
+        self.queue.at(self.scenario.duration_ns, Event::Heal);
+        Ok(())
+    }
+
+    pub(super) fn handle(&mut self, event: Event) -> CheckerResult {
+        if let Some(until) = self.paused_until(&event) {
+            self.queue.at(until, event);
+            return Ok(());
+        }
+        if self.trace.is_enabled() {
+            self.trace_event(&event);
+        }
+        self.dispatch(event)
+    }
+
+    fn dispatch(&mut self, event: Event) -> CheckerResult {
+        match event {
+            Event::Tick { node, boot } => return self.on_tick(node, boot),
+            Event::Deliver { from, to, message } => return self.on_message(from, to, *message),
+            Event::Request {
+                node,
+                id,
+                timeout_ns,
+                request,
+            } => return self.on_request(node, id, timeout_ns, *request),
+            Event::WriteDone { node, boot, core } => return self.on_write_done(node, boot, core),
+            Event::WakeCore { node, boot, core } => return self.on_core_wake(node, boot, core),
+            Event::ServeRead { node, boot, read } => {
+                let (core, read) = *read;
+                return self.serve_read(node, boot, core, read);
+            }
+            Event::Response { id, .. } if id >> 32 == SETTINGS => {}
+            Event::Response { id, result } if id >> 32 == REBUILDS => {
+                self.on_rebuild_response(id, result.is_ok());
+            }
+            Event::Response { id, result } => self.on_response(id, *result),
+            Event::WakeClient { client } => self.wake_client(client),
+            Event::WakeTxn { client } => self.wake_txn_client(client),
+            Event::WakeCounter { client: counter } => self.wake_counter_client(counter),
+            Event::WakeLock { client: locker } => self.wake_lock_client(locker),
+            Event::WakeWatcher { watcher } => self.wake_watcher(watcher),
+            Event::WakeCache { cache } => self.wake_cache_client(cache),
+            Event::WakeBackup => self.wake_backup_client(),
+            Event::PollRestore => return self.poll_restore(),
+            Event::Operate { action, attempt } => self.run_operator_action(action, attempt),
+            Event::Timeout { id } => self.on_timeout(id),
+            Event::SwitchRelease { node } => self.switch_release(node),
+            Event::SendClocks { node, boot } => self.send_clock_reports(node, boot),
+            Event::ClockReport {
+                from,
+                to,
+                report: (report, passed_ms),
+            } => self.on_clock_report(from, to, report, passed_ms),
+            Event::Retire(step) => self.run_retire_step(step),
+            Event::SkipHour => self.skip_hour(),
+            Event::Nemesis => self.inject_random_fault(),
+            Event::Scripted(number) => self.run_scripted_fault(number),
+            Event::Fault(undo) => return self.apply_fault_step(undo),
+            Event::Heal => return self.heal(),
+            Event::PollLiveness => return self.poll_liveness(),
+        }
+        Ok(())
+    }
+
+    /// Starts a machine, unless it is already up, is not a member or has no power.
+    pub(super) fn start_node(&mut self, node: usize) -> CheckerResult {
+        let now = self.queue.now();
+        if !self.is_member(node) || self.powered_off.contains(&node) {
+            return Ok(());
+        }
+        let Some(machine) = self.nodes.get_mut(node).filter(|machine| !machine.is_up()) else {
+            return Ok(());
+        };
+        let mut unreported = machine.take_recovered();
+        self.record_observations(node, &mut unreported)?;
+        let is_damaged = self.has_damaged_files(node);
+        let Some(machine) = self.nodes.get_mut(node) else {
+            return Ok(());
+        };
+        let mut started = machine.start(now);
+        if is_damaged
+            && started
+                .as_ref()
+                .is_err_and(|error| error.contains("not applied yet"))
+        {
+            // A node must refuse to start if it cannot read a log entry that it has acknowledged.
+            // Simulate an operator who restores the file.
+            machine.restore_value_files();
+            started = machine.start(now);
+        }
+        started.map_err(|error| {
+            Violation::new(
+                "open",
+                now,
+                format!("node {} failed to restart: {error}", machine.id),
+            )
+        })?;
+        let (boot, cores, tick) = (machine.boot, machine.core_count(), machine.tick_ns());
+        self.observer.record_restart(node);
+        self.find_informed_peers(node);
+        let phase = self.rng.between(0, tick);
+        self.queue.after(phase, Event::Tick { node, boot });
+        self.queue.after(phase, Event::SendClocks { node, boot });
+        for core in 0..cores {
+            self.drive_core(node, core)?;
+        }
+        self.connect_peers(node)?;
+        self.report_initial_condition(node)
+    }
+
+    fn on_message(&mut self, from: usize, to: usize, mut message: PeerMessage) -> CheckerResult {
+        if self.is_peer_rejected(from, to) || self.is_repeated_after_restart(from, to, &message) {
+            return Ok(());
+        }
+        if let Some(machine) = self.nodes.get(to).filter(|machine| machine.is_up()) {
+            let receiver_level = machine.feature_level();
+            Link {
+                from,
+                to,
+                receiver_level,
+            }
+            .transmit(self.queue.now(), &mut message)?;
+        }
+
+        self.stats.messages += 1;
+        self.receive_condition(from, to)?;
+        let cores = usize::try_from(self.scenario.cores).unwrap_or(1);
+        let catalog = self.catalog_of(to);
+        let catalog = catalog.as_deref().unwrap_or(&self.catalog);
+        let (core, message) = core_routing::incoming(message, catalog, cores);
+        let from = self.node_id_of(from);
+        self.push_input(to, core, Input::Peer { from, message })
+    }
+
+    fn is_repeated_after_restart(&mut self, from: usize, to: usize, message: &PeerMessage) -> bool {
+        let Some(machine) = self.nodes.get(to).filter(|machine| machine.is_up()) else {
+            return false;
+        };
+        let (sender, receiver) = (self.node_id_of(from), (self.node_id_of(to), machine.boot));
+        self.forwards
+            .is_repeated_after_restart(sender, receiver, message)
+    }
+
+    fn on_tick(&mut self, node: usize, boot: u64) -> CheckerResult {
+        let Some(cores) = self.live_cores(node, boot) else {
+            return Ok(());
+        };
+        let tick = self
+            .nodes
+            .get(node)
+            .map_or(MS, crate::node::SimNode::tick_ns);
+        self.queue.after(tick, Event::Tick { node, boot });
+        self.prune_informed_peers(node);
+        self.tick_corruption(node)?;
+        self.probe_disk(node)?;
+        if let Some(machine) = self.nodes.get_mut(node) {
+            let mut delays = self.wan.bandwidth.delays(self.queue.now(), node);
+            for (zone, ms) in self.network.round_trips_ms(node) {
+                delays.set_round_trip(crate::node::zone_id(zone), ms);
+            }
+            machine.set_link_delays(&delays);
+            machine
+                .disk
+                .hold_background_reads(machine.disk_slowdown > 1);
+        }
+        for core in 0..cores {
+            self.push_input(node, core, Input::Tick)?;
+        }
+        Ok(())
+    }
+
+    /// Returns the number of cores of `node` if it is up and its start count still equals `boot`,
+    /// that is, if it has not restarted.
+    pub(super) fn live_cores(&self, node: usize, boot: u64) -> Option<usize> {
+        self.nodes
+            .get(node)
+            .filter(|machine| machine.boot == boot && machine.is_up())
+            .map(crate::node::SimNode::core_count)
+    }
+
+    fn on_request(
+        &mut self,
+        node: usize,
+        id: u64,
+        timeout_ns: u64,
+        request: Request,
+    ) -> CheckerResult {
+        if self.is_dropping_requests(node) {
+            return Ok(());
+        }
+        let Some(request) = self.resolve_request(node, id, request) else {
+            return Ok(());
+        };
+        let core = self.core_for_request(node, &request.body);
+        let Some(machine) = self.nodes.get(node) else {
+            return Ok(());
+        };
+        let deadline_ns = machine.clock.now(self.queue.now()).mono_ns + timeout_ns;
+        self.push_input(
+            node,
+            core,
+            Input::Request {
+                id: RequestId(id),
+                deadline_ns,
+                request,
+            },
+        )
+    }
+
+    /// Returns the index of the core that serves the request's shard, according to the catalog of `node`.
+    pub(super) fn core_for_request(&self, node: usize, request: &Request) -> usize {
+        let catalog = self.catalog_of(node).filter(|catalog| catalog.revision > 0);
+        let shard = request.shard(catalog.as_deref().unwrap_or(&self.catalog));
+        let cores = usize::try_from(self.scenario.cores).unwrap_or(1);
+        usize::from(shard.0).checked_rem(cores).unwrap_or(0)
+    }
+
+    /// Drives a core until it is idle or waits for its disk.
+    pub(super) fn drive_core(&mut self, node: usize, core: usize) -> CheckerResult {
+        let now = self.queue.now();
+        loop {
+            let Some(machine) = self.nodes.get_mut(node) else {
+                return Ok(());
+            };
+            let next = machine.advance(core, now, &mut self.out);
+            self.route_outputs(node, core)?;
+            if !self.schedule_next(node, core, next) {
+                return Ok(());
+            }
+        }
+    }
+
+    fn on_write_done(&mut self, node: usize, boot: u64, core: usize) -> CheckerResult {
+        if self.live_cores(node, boot).is_none() {
+            return Ok(());
+        }
+        let now = self.queue.now();
+        let Some(machine) = self.nodes.get_mut(node) else {
+            return Ok(());
+        };
+        let next = machine.finish_write(core, now, &mut self.out);
+        self.route_outputs(node, core)?;
+        self.check_zone_copies()?;
+        if self.schedule_next(node, core, next) {
+            self.drive_core(node, core)
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Schedules what a core needs next: a timer, the completion of its disk write, or a restart of
+    /// its node. Returns whether the core should be driven again immediately.
+    fn schedule_next(&mut self, node: usize, core: usize, next: NextCoreStep) -> bool {
+        match next {
+            NextCoreStep::Continue => true,
+            NextCoreStep::Idle => {
+                self.schedule_core_wake(node, core);
+                false
+            }
+            NextCoreStep::Write(ns) => {
+                let boot = self.nodes.get(node).map_or(0, |machine| machine.boot);
+                self.queue.after(ns, Event::WriteDone { node, boot, core });
+                false
+            }
+            NextCoreStep::Stop => {
+                self.crash(node, 500 * MS);
+                false
+            }
+        }
+    }
+
+    /// Schedules a wake-up for an idle core that has a timer pending.
+    fn schedule_core_wake(&mut self, node: usize, core: usize) {
+        let now = self.queue.now();
+        let Some(machine) = self.nodes.get_mut(node) else {
+            return;
+        };
+        let boot = machine.boot;
+        if let Some(ns) = machine.wake_after_ns(core, now) {
+            self.queue.after(ns, Event::WakeCore { node, boot, core });
+        }
+    }
+
+    fn on_core_wake(&mut self, node: usize, boot: u64, core: usize) -> CheckerResult {
+        if self.live_cores(node, boot).is_none() {
+            return Ok(());
+        }
+        if let Some(machine) = self.nodes.get_mut(node) {
+            machine.on_wakeup(core);
+        }
+        self.drive_core(node, core)
+    }
+
+    fn serve_read(
+        &mut self,
+        node: usize,
+        boot: u64,
+        core: usize,
+        read: ReleasedRead,
+    ) -> CheckerResult {
+        let machine = self.live_cores(node, boot).and(self.nodes.get(node));
+        let Some(machine) = machine else {
+            return Ok(());
+        };
+        let known = machine
+            .catalog()
+            .and_then(|catalog| catalog.sharding_of(read.keyspace));
+        match machine.serve_read(
+            core,
+            &read,
+            known.unwrap_or_else(|| Sharding::by_key(self.shards_of(read.keyspace))),
+        ) {
+            Ok(result) if read.peer.is_none() => {
+                self.send_response(read.id.0, Ok(Response::Read(result)));
+            }
+            result => {
+                let (read, result) = (Box::new(read), Box::new(result));
+                return self.push_input(node, core, Input::ReadFinished { read, result });
+            }
+        }
+        Ok(())
+    }
+
+    fn trace_event(&mut self, event: &Event) {
+        let now = self.queue.now();
+        match event {
+            Event::Deliver { from, to, message } => {
+                let text = self.trace.format_message(message);
+                self.trace.record(
+                    now,
+                    format_args!("deliver n{}->n{} {text}", from + 1, to + 1),
+                );
+            }
+            Event::Tick { node, boot } => self
+                .trace
+                .record(now, format_args!("tick n{} boot {boot}", node + 1)),
+            Event::WriteDone { node, boot, core } => {
+                self.trace.record(
+                    now,
+                    format_args!("written n{} boot {boot} core {core}", node + 1),
+                );
+            }
+            Event::WakeCore { node, boot, core } => self.trace.record(
+                now,
+                format_args!("due n{} boot {boot} core {core}", node + 1),
+            ),
+            Event::Request {
+                node,
+                id,
+                timeout_ns,
+                request,
+            } => {
+                let (node, text) = (node + 1, self.trace.format_payload(request));
+                self.trace.record(
+                    now,
+                    format_args!("request {id} n{node} timeout_ns={timeout_ns} {text}"),
+                );
+            }
+            Event::Response { id, result } => {
+                let (is_ok, text) = (result.is_ok(), self.trace.format_payload(result));
+                self.trace
+                    .record(now, format_args!("response {id} ok={is_ok} {text}"));
+            }
+            other @ (Event::ServeRead { .. }
+            | Event::WakeClient { .. }
+            | Event::WakeTxn { .. }
+            | Event::Timeout { .. }
+            | Event::WakeBackup
+            | Event::WakeCounter { .. }
+            | Event::WakeLock { .. }
+            | Event::WakeCache { .. }
+            | Event::WakeWatcher { .. }
+            | Event::PollRestore
+            | Event::Operate { .. }
+            | Event::SwitchRelease { .. }
+            | Event::SendClocks { .. }
+            | Event::ClockReport { .. }
+            | Event::Retire(_)
+            | Event::SkipHour
+            | Event::Nemesis
+            | Event::Scripted(_)
+            | Event::Fault(_)
+            | Event::Heal
+            | Event::PollLiveness) => self.trace.record(now, format_args!("{other:?}")),
+        }
+    }
+}

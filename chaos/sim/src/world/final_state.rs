@@ -1,0 +1,164 @@
+//! Reads the final state of a run directly from the storage engines, bypassing the nodes' request
+//! handling.
+//!
+//! `liveness` decides when the cluster has converged, and `checkers` validates the state.
+
+use bytes::Bytes;
+use meridian_core::api::key_count::{CountKind, KeyCount};
+use meridian_core::api::request::{Query, ReadResult, ScanFilter};
+use meridian_core::catalog::Sharding;
+use meridian_core::catalog::conflict_policy::ConflictPolicy;
+use meridian_core::ids::ShardId;
+use meridian_core::reads;
+
+use super::World;
+use crate::checkers::{FinalClusterState, RecoveredWrites, ReplicaState, check_own_key};
+use crate::history::Operation;
+use crate::node::zone_id;
+use crate::violation::{CheckerResult, Violation};
+
+impl World {
+    /// Reads the state of every replica directly from its storage engine.
+    pub(super) fn final_state(&self) -> Result<FinalClusterState, Box<Violation>> {
+        let mut state = FinalClusterState {
+            replicas: Vec::new(),
+            at_ns: self.queue.now(),
+            lineage: self.observer.lineage().clone(),
+            cuts: self.observer.cuts(),
+            used_lww: self.counters.has_used_lww(),
+            recovered: None,
+            retired: self
+                .scenario
+                .retirement
+                .map(|retirement| zone_id(retirement.zone)),
+        };
+        let zones = self.keyspace_zones();
+        let is_replica = |node: &usize| {
+            let zone = self.scenario.topology.zone_of(*node);
+            zones.contains(&zone) && !self.is_mirror_zone(zone) && self.is_member(*node)
+        };
+        for node in (0..self.nodes.len()).filter(is_replica) {
+            state.replicas.push(self.replica_state(node)?);
+        }
+        if let Some(node) = (0..self.nodes.len()).find(is_replica) {
+            state.recovered = Some(self.recovered_writes(node)?);
+        }
+        Ok(state)
+    }
+
+    /// Returns the writes that `node` lists as recovered after a forced failover: those that the
+    /// old home zone had not yet replicated to the promoted mirror.
+    fn recovered_writes(&self, node: usize) -> Result<RecoveredWrites, Box<Violation>> {
+        let mut recovered = RecoveredWrites::new();
+        for shard in (0..self.shards()).map(ShardId) {
+            let mut from = Some(Bytes::new());
+            while let Some(first) = from.take() {
+                let query = Query::RecoveredWrites { shard, from: first };
+                if let ReadResult::RecoveredWrites { rows, next, .. } =
+                    self.query_engine(node, &query)?
+                {
+                    recovered.extend(rows.into_iter().map(|row| (row.key, row.writes)));
+                    from = next;
+                }
+            }
+        }
+        Ok(recovered)
+    }
+
+    fn replica_state(&self, node: usize) -> Result<ReplicaState, Box<Violation>> {
+        let zone = self.scenario.topology.zone_of(node);
+        let mut state = ReplicaState {
+            node,
+            zone,
+            ..ReplicaState::default()
+        };
+        let written = self.history.operations.iter().filter_map(Operation::key);
+        for key in written {
+            if !state.sets.contains_key(key)
+                && let ReadResult::Key(set) =
+                    self.query_engine(node, &Query::Get { key: key.clone() })?
+            {
+                state.sets.insert(key.clone(), set);
+            }
+        }
+        for shard in (0..self.shards()).map(ShardId) {
+            if let ReadResult::Digest(digest) = self.query_engine(node, &Query::Digest { shard })? {
+                self.check_key_count(node, shard, digest.keys)?;
+                state.digests.push(digest);
+            }
+            self.scan_shard(node, shard, &mut state)?;
+        }
+        state.scanned.sort();
+        Ok(state)
+    }
+
+    /// Checks that a shard's incrementally maintained key count equals the number of keys `found`
+    /// by reading the entire shard.
+    fn check_key_count(&self, node: usize, shard: ShardId, found: u64) -> CheckerResult {
+        let kind = CountKind::Keys(ConflictPolicy::Siblings);
+        let counted = self.query_engine(node, &Query::Count { shard, kind })?;
+        if counted == ReadResult::Count(KeyCount::Complete(found)) {
+            return Ok(());
+        }
+        let message = format!(
+            "n{}: {shard:?} has {found} keys, but a count query returned {counted:?}",
+            node + 1
+        );
+        Err(Violation::new("read", self.queue.now(), message))
+    }
+
+    fn scan_shard(&self, node: usize, shard: ShardId, state: &mut ReplicaState) -> CheckerResult {
+        let mut from = Bytes::new();
+        loop {
+            let query = Query::Scan {
+                shard,
+                from,
+                to: None,
+                limit: 100,
+                filter: ScanFilter::Live,
+                keys_only: false,
+            };
+            let ReadResult::Page { keys, more } = self.query_engine(node, &query)? else {
+                return Ok(());
+            };
+            for (key, _) in &keys {
+                check_own_key(self.queue.now(), key, shard, self.shards())?;
+            }
+            let Some((last, _)) = keys.last().filter(|_| more) else {
+                record_page(keys, state);
+                return Ok(());
+            };
+            from = [last.as_ref(), &[0]].concat().into();
+            record_page(keys, state);
+        }
+    }
+
+    fn query_engine(&self, node: usize, query: &Query) -> Result<ReadResult, Box<Violation>> {
+        let failed = |error: String| {
+            Violation::new(
+                "read",
+                self.queue.now(),
+                format!("n{}: {query:?}: {error}", node + 1),
+            )
+        };
+        let shard = query.shard(|key| self.keys.shard_of(key));
+        let machine = self
+            .nodes
+            .get(self.replica_node(node, shard))
+            .ok_or_else(|| failed("no such node".to_string()))?;
+        reads::serve(
+            machine.disk.engine().as_ref(),
+            self.observer.lineage().serving(),
+            Sharding::by_key(self.shards()),
+            query,
+        )
+        .map_err(|error| failed(error.to_string()))
+    }
+}
+
+fn record_page(keys: Vec<(Bytes, meridian_causal::SiblingSet)>, state: &mut ReplicaState) {
+    for (key, set) in keys {
+        state.scanned.push(key.clone());
+        state.sets.entry(key).or_insert(set);
+    }
+}

@@ -1,0 +1,215 @@
+//! Membership changes: the operator's requests to add, drain, move and remove nodes, and their
+//! effect on the simulated machines.
+//!
+//! Each machine has a zero-based index in the simulation, which can be derived from its node id
+//! (`node_index`). A removed machine can rejoin at the same index, as a new node with an empty
+//! disk.
+//!
+//! Machines follow the newest catalog on any node: a machine is started when its node appears in
+//! that catalog, and shut down when its node is removed.
+
+use std::sync::Arc;
+
+use meridian_causal::ZoneId;
+use meridian_core::api::node_requests::{NodeAdd, NodeRequest};
+use meridian_core::catalog::Catalog;
+use meridian_core::ids::{NodeId, ReplicaId};
+
+use super::World;
+use super::event::Event;
+use super::faults::FaultStep;
+use crate::checkers::find_misplacement;
+use crate::membership_plan::{MachinesByMembership, MembershipChange, draw_membership_change};
+use crate::node::{SimNode, next_node_id, node_id, node_index, zone_id};
+use crate::rng::{MS, RandomDraws};
+use crate::violation::CheckerResult;
+
+impl World {
+    /// Returns whether a machine is a member of the cluster.
+    pub(super) fn is_member(&self, node: usize) -> bool {
+        !self.absent.contains(&node)
+    }
+
+    /// Returns the machines of `zone` that are members of the cluster.
+    pub(super) fn nodes_in(&self, zone: usize) -> Vec<usize> {
+        let nodes = self.scenario.topology.nodes_of(zone);
+        nodes.filter(|node| self.is_member(*node)).collect()
+    }
+
+    /// Returns the first member of `zone`.
+    pub(super) fn first_node_in(&self, zone: usize) -> usize {
+        self.pick_node_in(zone, 0)
+    }
+
+    /// Returns the member of `zone` that the random number `choice` selects.
+    pub(super) fn pick_node_in(&self, zone: usize, choice: usize) -> usize {
+        let nodes = self.nodes_in(zone);
+        let index = choice.checked_rem(nodes.len()).unwrap_or(0);
+        let first = self.scenario.topology.nodes_of(zone).start;
+        nodes.get(index).copied().unwrap_or(first)
+    }
+
+    /// Returns the current node id of a machine, or its last id if it was removed.
+    pub(super) fn node_id_of(&self, node: usize) -> NodeId {
+        let machine = self.nodes.get(node);
+        machine.map_or_else(|| node_id(node), |machine| machine.id)
+    }
+
+    /// Records that `node` has adopted the cluster metadata in `catalog`. Updates the set of nodes
+    /// that it compares clocks with, and the newest catalog that the simulator knows.
+    pub(super) fn track_catalog(&mut self, node: usize, catalog: &Arc<Catalog>) -> CheckerResult {
+        if !self.scenario.changes_members {
+            return Ok(());
+        }
+        if let Some(machine) = self.nodes.get_mut(node) {
+            machine.clock.set_members(catalog.nodes.keys().copied());
+        }
+        if self.latest_catalog.revision < catalog.revision {
+            self.check_moved_mirrors(catalog)?;
+            self.check_replacements(catalog)?;
+            self.latest_catalog = Arc::clone(catalog);
+        }
+        Ok(())
+    }
+
+    /// Returns whether the cluster can survive the loss of `zone` despite membership changes: no
+    /// Raft group is being reconfigured, and a majority of the group that stores the cluster
+    /// metadata is in other zones.
+    pub(super) fn can_members_lose_zone(&self, zone: ZoneId) -> bool {
+        let voters = &self.latest_catalog.control_voters;
+        let is_in_other_zone = |voter: &&ReplicaId| {
+            let record = self.latest_catalog.nodes.get(&voter.node());
+            record.is_some_and(|record| record.zone != zone)
+        };
+        let surviving = voters.iter().filter(is_in_other_zone).count();
+        !self.scenario.changes_members
+            || self.latest_catalog.members.reconfigurations.is_empty()
+                && 2 * surviving > voters.len()
+    }
+
+    /// Returns whether the cluster can survive the loss of the disk of `node` despite membership
+    /// changes: other nodes have all of its data, and no replica is being moved.
+    pub(super) fn can_members_lose_disk(&self, node: usize) -> bool {
+        let (newest, id) = (&self.latest_catalog, self.node_id_of(node));
+        let is_local = |voter: &&ReplicaId| voter.node() == id;
+        let local_voters = newest.control_voters.iter().filter(is_local).count();
+        let keyspaces = newest.keyspaces.values();
+        let mut groups = keyspaces.flat_map(|keyspace| &keyspace.groups);
+        let is_sole_voter = groups.any(|group| {
+            group.voters.len() == 1 && group.voters.iter().any(|voter| is_local(&voter))
+        });
+        !self.scenario.changes_members
+            || !is_sole_voter
+                && newest.pending_moves() == 0
+                && 2 * local_voters < newest.control_voters.len()
+    }
+
+    /// Starts and shuts down machines so that they match the list of nodes in the newest cluster
+    /// metadata.
+    pub(super) fn sync_machines(&mut self) {
+        if self.synced_revision == self.latest_catalog.revision {
+            return;
+        }
+        self.synced_revision = self.latest_catalog.revision;
+        for node in 0..self.nodes.len() {
+            let ids = self.latest_catalog.nodes.keys().copied();
+            let id = ids.filter(|id| node_index(*id) == node).max();
+            match id {
+                Some(id) if !self.is_member(node) => self.add_machine(node, id),
+                None if self.is_member(node) && !self.defer_removal(node) => {
+                    self.remove_machine(node);
+                }
+                Some(_) | None => {}
+            }
+        }
+    }
+
+    fn add_machine(&mut self, node: usize, id: NodeId) {
+        self.absent.remove(&node);
+        let boot = self.nodes.get(node).map_or(0, |machine| machine.boot + 1);
+        if let Some(machine) = self.nodes.get_mut(node) {
+            *machine = SimNode::new_joiner(node, id, boot, &self.scenario, &self.latest_catalog);
+            machine.clock.skip(self.skipped_ms);
+        }
+        let delay_ns = self.rng.between(1, 2_000) * MS;
+        self.queue
+            .after(delay_ns, Event::Fault(FaultStep::Restart { node, boot }));
+    }
+
+    /// Shuts down a machine permanently and wipes its disk, after its node was removed from the
+    /// cluster.
+    pub(super) fn remove_machine(&mut self, node: usize) {
+        self.absent.insert(node);
+        self.crash(node, 0);
+        if let Some(machine) = self.nodes.get_mut(node) {
+            machine.wipe();
+        }
+        self.observer.record_disk_loss(node);
+    }
+
+    /// Randomly chooses the operator's next membership request, if one is possible.
+    pub(super) fn next_membership_request(&mut self) -> Option<NodeRequest> {
+        let catalog = Arc::clone(&self.latest_catalog);
+        let mut nodes = MachinesByMembership::default();
+        for node in 0..self.nodes.len() {
+            let is_draining = catalog.members.draining.contains(&self.node_id_of(node));
+            let list = match (self.is_member(node), is_draining) {
+                (false, _) => &mut nodes.absent,
+                (true, true) => &mut nodes.draining,
+                (true, false) => &mut nodes.active,
+            };
+            list.push(node);
+        }
+        let change = draw_membership_change(&nodes, &mut self.rng)?;
+        let name = |node: usize| {
+            let record = catalog.nodes.get(&self.node_id_of(node));
+            record.map(|record| record.name.clone())
+        };
+        Some(match change {
+            MembershipChange::Add(node) => NodeRequest::Add(self.add_node_request(node)),
+            MembershipChange::Drain(node) => NodeRequest::Drain { name: name(node)? },
+            MembershipChange::Resume(node) => NodeRequest::Resume { name: name(node)? },
+            MembershipChange::Remove(node) => NodeRequest::Remove { name: name(node)? },
+            MembershipChange::Move(node) => NodeRequest::Address {
+                name: name(node)?,
+                addr: None,
+                peer_addr: Some(format!("moved-{}:{}", node + 1, catalog.revision)),
+            },
+        })
+    }
+
+    fn add_node_request(&self, node: usize) -> NodeAdd {
+        let greatest = self.latest_catalog.nodes.keys().next_back().copied();
+        let last = greatest.unwrap_or_default();
+        let id = next_node_id(node, last.max(self.latest_catalog.members.last_node));
+        NodeAdd {
+            id: Some(id),
+            name: format!("n{id}"),
+            zone: zone_id(self.scenario.topology.zone_of(node)),
+            addr: format!("n{id}:1"),
+            peer_addr: format!("n{id}:2"),
+        }
+    }
+
+    /// Describes a Raft group or mirror that is still moving to other nodes, or a node that has too
+    /// many or too few replicas. Returns `None` if rebalancing is complete.
+    pub(super) fn pending_rebalance(&self) -> Option<String> {
+        if !self.scenario.changes_members {
+            return None;
+        }
+        let moving = self.latest_catalog.members.reconfigurations.iter().next();
+        let moving = moving.map(|(group, reconfiguration)| {
+            format!("the membership change of group {group} has not finished: {reconfiguration:?}")
+        });
+        let mut mirrors = self.latest_catalog.members.mirrors.iter();
+        let mirror = mirrors.find_map(|((keyspace, zone), mirror)| {
+            let next = mirror.next.as_ref()?;
+            let from = &mirror.nodes;
+            Some(format!(
+                "the read-only mirror of keyspace {keyspace} in zone {zone} is still moving from nodes {from:?} to nodes {next:?}"
+            ))
+        });
+        let moving = moving.or(mirror);
+        moving.or_else(|| find_misplacement(&self.latest_catalog))
+    }
+}

@@ -1,0 +1,74 @@
+//! Checks that after a read-only mirror has moved to other nodes, their disks contain the snapshot
+//! that the zone currently serves.
+//!
+//! Without this guarantee, losing the home zone at that moment would leave no mirror to promote.
+
+use meridian_causal::ZoneId;
+use meridian_core::catalog::Catalog;
+use meridian_core::catalog::mirror_placement::MirrorPlacement;
+use meridian_core::ids::{KeyspaceId, NodeId, ShardId};
+use meridian_core::store::keys::{MirrorPointerKey, MirrorShardKey, ShardPrefix};
+use meridian_storage::Read as _;
+
+use super::World;
+use crate::node::node_index;
+use crate::violation::{CheckerResult, Violation};
+
+impl World {
+    /// Checks that each mirror that `catalog` assigns to new nodes has its current snapshot on
+    /// those nodes. `catalog` must be newer than all cluster metadata seen so far.
+    pub(super) fn check_moved_mirrors(&self, catalog: &Catalog) -> CheckerResult {
+        for (key, mirror) in &catalog.members.mirrors {
+            let before = self.latest_catalog.members.mirrors.get(key);
+            if let Some(before) = before.filter(|before| before.nodes != mirror.nodes) {
+                self.check_moved_mirror(*key, before, mirror)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn check_moved_mirror(
+        &self,
+        (keyspace, zone): (KeyspaceId, ZoneId),
+        before: &MirrorPlacement,
+        after: &MirrorPlacement,
+    ) -> CheckerResult {
+        // The zone serves the highest generation that any of its pointers names. The pointer of a
+        // node that is down stays behind while a standby coordinates.
+        let pointers = before.nodes.iter().filter_map(|node| {
+            let (key, found) = self.read_record(*node, &MirrorPointerKey::encode(keyspace))?;
+            let pointer = MirrorPointerKey::decode_record(&key, &found);
+            Some(pointer.ok()?.generation)
+        });
+        let Some(current) = pointers.max() else {
+            return Ok(());
+        };
+        for (shard, node) in (0..).map(ShardId).zip(&after.nodes) {
+            let prefix = ShardPrefix { keyspace, shard };
+            let record = self.read_record(*node, &MirrorShardKey::encode(prefix));
+            let record =
+                record.and_then(|(key, found)| MirrorShardKey::decode_record(&key, &found).ok());
+            let has_current = record.is_some_and(|record| {
+                record
+                    .complete
+                    .iter()
+                    .any(|stored| stored.generation == current)
+            });
+            if !has_current {
+                let message = format!(
+                    "the read-only mirror of keyspace {keyspace} in zone {zone} was reassigned to node {node}, but that node lacks \
+                     shard {} of the current snapshot (version {current})",
+                    shard.0
+                );
+                return Err(Violation::new("mirrors", self.queue.now(), message));
+            }
+        }
+        Ok(())
+    }
+
+    fn read_record(&self, node: NodeId, key: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {
+        let machine = self.nodes.get(node_index(node))?;
+        let record = machine.disk.engine().get(key).ok().flatten()?;
+        Some((key.to_vec(), record.to_vec()))
+    }
+}

@@ -1,0 +1,187 @@
+//! A partial network partition that some runs keep while they wait for the cluster to converge.
+//!
+//! All other faults are healed, but one node loses its links to all other zones or to one of them,
+//! in one direction or in both. The other nodes of its zone are healthy, so the cluster must
+//! converge as usual: every acknowledged write reaches every zone, whichever node is the leader.
+//!
+//! Sometimes a node in a second zone is partitioned too. Neither of the two zones can then report
+//! which of its nodes the other zone can reach.
+//!
+//! In other runs the whole link between two zones stays cut, in one direction or in both. Both still
+//! reach a third zone, so every zone must serve writes and linearizable reads of every shard.
+
+use meridian_core::catalog::feature_level::FeatureLevel;
+use rand::rngs::SmallRng;
+
+use super::World;
+use crate::network::Network;
+use crate::node::SimNode;
+use crate::rng::{RandomDraws, RngStreams};
+
+/// Fraction of partial partitions that separate a node from only one other zone instead of all of
+/// them.
+const ONE_ZONE_SHARE: f64 = 0.3;
+/// Fraction of runs in which two nodes are partitioned.
+const TWO_NODES_SHARE: f64 = 0.25;
+
+/// Fraction of partial partitions that cut the link between two zones, where a third one exists.
+const ZONE_LINK_SHARE: f64 = 0.35;
+
+/// Directed network links, as pairs of sender and receiver.
+type DirectedLinks = Vec<(usize, usize)>;
+
+impl World {
+    /// Starts the partial partition, if the scenario has one. Must be called after all other faults
+    /// are healed.
+    pub(super) fn start_partial_partition(&mut self) {
+        if !self.scenario.ends_partitioned || !self.can_keep_control_quorum() {
+            return;
+        }
+
+        match self.choose_zone_link() {
+            Some(links) => {
+                self.for_links(&links, Network::block);
+                self.liveness.cut_links = links;
+            }
+            None => self.cut_off_nodes(),
+        }
+
+        if self.trace.is_enabled() {
+            let now = self.queue.now();
+            self.trace.record(
+                now,
+                format_args!("stays cut: {:?}", self.liveness.cut_links),
+            );
+        }
+    }
+
+    /// Returns the links between two zones, if this run is to cut them. Raising the feature level and
+    /// joining need direct links, so neither may be outstanding.
+    fn choose_zone_link(&self) -> Option<DirectedLinks> {
+        let mut rng = RngStreams::new(self.scenario.seed).stream("cut-link", 0);
+        let topology = self.scenario.topology;
+        let mut zones: Vec<usize> = (0..usize::from(topology.zones)).collect();
+        zones.retain(|zone| !self.nodes_in(*zone).is_empty());
+
+        let members = || (0..self.nodes.len()).filter(|node| self.is_member(*node));
+        let knows_all = |node| {
+            self.catalog_of(node).is_some_and(|catalog| {
+                catalog.level == FeatureLevel::NEWEST
+                    && members().all(|other| catalog.nodes.contains_key(&self.node_id_of(other)))
+            })
+        };
+        if zones.len() < 3 || !rng.chance(ZONE_LINK_SHARE) || !members().all(knows_all) {
+            return None;
+        }
+
+        let from = zones.swap_remove(rng.index(zones.len()));
+        let to = zones.swap_remove(rng.index(zones.len()));
+        let mut links = DirectedLinks::new();
+        for sender in topology.nodes_of(from) {
+            links.extend(topology.nodes_of(to).map(|receiver| (sender, receiver)));
+        }
+        if rng.chance(0.5) {
+            links.extend(
+                links
+                    .clone()
+                    .into_iter()
+                    .map(|(sender, receiver)| (receiver, sender)),
+            );
+        }
+        Some(links)
+    }
+
+    /// Cuts one or two nodes off from other zones.
+    fn cut_off_nodes(&mut self) {
+        let mut rng = RngStreams::new(self.scenario.seed).stream("cut-off", 0);
+        let zones = 0..usize::from(self.scenario.topology.zones);
+        let mut zones: Vec<usize> = zones
+            .filter(|zone| self.nodes_in(*zone).len() > 1)
+            .collect();
+        let count = if rng.chance(TWO_NODES_SHARE) { 2 } else { 1 };
+        for _ in 0..count.min(zones.len()) {
+            let zone = zones.swap_remove(rng.index(zones.len()));
+            let node = self.pick_node_in(zone, rng.index(self.nodes_in(zone).len()));
+            let links = self.choose_links_to_cut(node, &mut rng);
+            if !self.has_relay(node) {
+                continue;
+            }
+            self.for_links(&links, Network::block);
+            self.liveness.cut_links.extend(links);
+        }
+    }
+
+    /// Returns whether the control group is guaranteed a quorum while a node is partitioned.
+    ///
+    /// Relaying messages through other nodes requires feature level 10
+    /// (`docs/internals/membership.md`). Below that level a partitioned voter is unavailable, and
+    /// so is a voter that has lost its disk, until it is readmitted and its replica is replaced.
+    fn can_keep_control_quorum(&self) -> bool {
+        let is_available = |node| {
+            self.catalog_of(node).is_some_and(|catalog| {
+                let has_original_disks =
+                    catalog.nodes.values().all(|record| record.generation == 0);
+                catalog.revision > 0
+                    && (catalog.level >= FeatureLevel::AGREED_TIME || has_original_disks)
+            })
+        };
+        let mut present = (0..self.nodes.len()).filter(|node| self.is_member(*node));
+        self.latest_catalog.level >= FeatureLevel::AGREED_TIME || present.all(is_available)
+    }
+
+    /// Returns whether `node` is a member or is joining, and knows another member in its own zone
+    /// that can relay its messages to other zones. The receivers must know that member too.
+    ///
+    /// Other nodes are not guaranteed to stay reachable in a partial partition
+    /// (`docs/internals/membership.md`).
+    fn has_relay(&self, node: usize) -> bool {
+        let catalog = |node| self.catalog_of(node).filter(|found| found.revision > 0);
+        let knows = |other: usize| match catalog(node) {
+            Some(own) => own.nodes.contains_key(&self.node_id_of(other)),
+            None => self.nodes.get(node).is_some_and(SimNode::is_joiner),
+        };
+        let neighbors = self.nodes_in(self.scenario.topology.zone_of(node));
+        let mut neighbors = neighbors.into_iter().filter(|other| *other != node);
+        let is_known_to_all = |other: usize| {
+            let members = (0..self.nodes.len()).filter(|member| self.is_member(*member));
+            let mut catalogs = members.filter_map(catalog);
+            catalogs.all(|found| found.nodes.contains_key(&self.node_id_of(other)))
+        };
+        neighbors.any(|other| catalog(other).is_some() && knows(other) && is_known_to_all(other))
+    }
+
+    /// Randomly chooses the links between `node` and other zones to cut: outgoing, incoming or
+    /// both.
+    fn choose_links_to_cut(&self, node: usize, rng: &mut SmallRng) -> DirectedLinks {
+        let topology = self.scenario.topology;
+        let zone = topology.zone_of(node);
+        let mut others: Vec<usize> = (0..usize::from(topology.zones))
+            .filter(|other| *other != zone)
+            .collect();
+        if rng.chance(ONE_ZONE_SHARE) {
+            others = others
+                .get(rng.index(others.len()))
+                .copied()
+                .into_iter()
+                .collect();
+        }
+        let remote: Vec<usize> = others
+            .into_iter()
+            .flat_map(|other| topology.nodes_of(other))
+            .collect();
+        let outgoing = remote.iter().map(|other| (node, *other));
+        let incoming = remote.iter().map(|other| (*other, node));
+        match rng.index(4) {
+            0 => outgoing.collect(),
+            1 => incoming.collect(),
+            _ => outgoing.chain(incoming).collect(),
+        }
+    }
+
+    /// Heals the partial partition. Returns whether there was one.
+    pub(super) fn heal_partial_partition(&mut self) -> bool {
+        let links = std::mem::take(&mut self.liveness.cut_links);
+        self.for_links(&links, Network::unblock);
+        !links.is_empty()
+    }
+}

@@ -1,0 +1,323 @@
+//! Simulates the destruction of one zone while its transactions replicate.
+//!
+//! Clients in all zones commit transactions of three kinds (`workload`), while nodes crash and links fail. At
+//! a random moment, one zone loses its disks. It is then retired, or rebuilt from the others, and the load
+//! continues meanwhile. `verdict` compares the surviving keys with the acknowledgments and with the report
+//! of torn transactions.
+
+mod counts;
+mod verdict;
+mod workload;
+
+use std::sync::Arc;
+
+use meridian_core::Error;
+use meridian_core::api::node_requests::NodeRequest;
+use meridian_core::api::request::{
+    AlterAction, KeyspaceAlter, KeyspaceChange, KeyspaceCreate, Request, Response,
+};
+use meridian_core::catalog::feature_level::FeatureLevel;
+use meridian_core::catalog::{Catalog, Policy};
+use rand::rngs::SmallRng;
+
+pub use counts::ZoneLossCounts;
+
+use crate::checkers::QuorumRecoveryChecker;
+use crate::history::OperationHistory;
+use crate::machines::{Machines, REQUEST_TIMEOUT_NS};
+use crate::network::Network;
+use crate::node::zone_id;
+use crate::rng::{MS, RandomDraws, RngStreams, SEC};
+use crate::scenario::Scenario;
+use crate::trace::TraceWriter;
+use crate::violation::{CheckerResult, Violation};
+use crate::world::{RunResult, RunStats};
+use workload::{PLAIN, TAGGED, Workload};
+
+/// The interval at which the clients act.
+const STEP_NS: u64 = 10 * MS;
+
+/// The time within which each stage of a run must finish.
+const STAGE_NS_MAX: u64 = 90 * SEC;
+
+/// The shard count of both keyspaces before a split.
+const SHARDS: u16 = 3;
+
+/// The state of a run.
+struct ZoneLoss<'a> {
+    scenario: &'a Scenario,
+    rng: SmallRng,
+    machines: Machines,
+    workload: Workload,
+    lost_zone: usize,
+    survivors: Vec<usize>,
+    counts: ZoneLossCounts,
+}
+
+/// Runs a scenario that was drawn for [`ScenarioKind::ZoneLoss`](crate::scenario::ScenarioKind).
+pub fn run(scenario: &Scenario, trace: TraceWriter) -> RunResult {
+    let mut loss = ZoneLoss::new(scenario, trace);
+    let violation = loss.run().err();
+    let transactions = loss.workload.transactions.iter();
+    RunResult {
+        stats: RunStats {
+            ok: transactions
+                .map(|one| u64::from(one.latency_ns.is_some()))
+                .sum(),
+            zone_losses: loss.counts,
+            simulated_ns: loss.machines.now(),
+            ..RunStats::default()
+        },
+        history: OperationHistory::default(),
+        records: Vec::new(),
+        promoted: None,
+        violation,
+        trace: loss.machines.trace,
+        arrivals: None,
+    }
+}
+
+impl<'a> ZoneLoss<'a> {
+    fn new(scenario: &'a Scenario, trace: TraceWriter) -> Self {
+        let (streams, topology) = (RngStreams::new(scenario.seed), scenario.topology);
+        let mut rng = streams.stream("zone-loss", 0);
+        let lost_zone = rng.index(usize::from(topology.zones));
+        let survivors: Vec<usize> = (0..topology.nodes())
+            .filter(|node| topology.zone_of(*node) != lost_zone)
+            .collect();
+        let checker = QuorumRecoveryChecker::new(survivors.iter().copied().collect());
+        Self {
+            scenario,
+            rng,
+            machines: Machines::new(scenario, checker, trace),
+            workload: Workload::new(streams.stream("zone-loss.clients", 0), topology, lost_zone),
+            lost_zone,
+            survivors,
+            counts: ZoneLossCounts::default(),
+        }
+    }
+
+    fn run(&mut self) -> CheckerResult {
+        self.create_keyspaces()?;
+        self.workload.is_running = true;
+        if self.rng.chance(0.25) {
+            self.split_tagged_keyspace()?;
+        }
+        self.run_with_faults()?;
+
+        self.machines
+            .note(format_args!("zone {} is destroyed", self.lost_zone));
+        self.workload.is_zone_lost = true;
+        self.lost_nodes()
+            .for_each(|node| self.machines.power_off(node));
+        self.machines.network.heal_all();
+        let pause_ns = self.rng.between(0, 2_000) * MS;
+        self.wait(pause_ns)?;
+
+        if self.rng.chance(0.5) {
+            self.retire()?;
+        } else {
+            self.rebuild()?;
+        }
+        self.wait(SEC)?;
+        self.workload.is_running = false;
+        self.wait(REQUEST_TIMEOUT_NS)?;
+        [PLAIN, TAGGED]
+            .into_iter()
+            .try_for_each(|name| self.check_keyspace(name))
+    }
+
+    fn lost_nodes(&self) -> impl Iterator<Item = usize> + use<> {
+        self.scenario
+            .topology
+            .nodes_of(self.lost_zone)
+            .collect::<Vec<_>>()
+            .into_iter()
+    }
+
+    fn create_keyspaces(&mut self) -> CheckerResult {
+        self.request_until("the bootstrap", None, |catalog| {
+            catalog.level == FeatureLevel::NEWEST
+        })?;
+        for name in [PLAIN, TAGGED] {
+            let create = KeyspaceChange::create(KeyspaceCreate {
+                name: name.to_owned(),
+                shards: Some(SHARDS),
+                policy: Policy::default(),
+                local_zone: zone_id(0),
+            });
+            let create = create.with_hash_tags(name == TAGGED).into();
+            self.request_until("creating a keyspace", Some(&create), |catalog| {
+                catalog.keyspace_named(name).is_some()
+            })?;
+        }
+        self.wait(2 * SEC)
+    }
+
+    fn split_tagged_keyspace(&mut self) -> CheckerResult {
+        self.wait(SEC)?;
+        let split = KeyspaceAlter {
+            name: TAGGED.to_owned(),
+            request: AlterAction::Split { shards: 2 * SHARDS },
+            local_zone: zone_id(0),
+        };
+        self.counts.splits += 1;
+        self.request_until("the split", Some(&split.into()), |catalog| {
+            catalog
+                .keyspace_named(TAGGED)
+                .is_some_and(|keyspace| keyspace.shards > SHARDS && keyspace.predecessor.is_none())
+        })
+    }
+
+    /// Runs the load while nodes crash, and while links out of the zone that will be lost drop messages. The
+    /// last fault lasts until the loss.
+    fn run_with_faults(&mut self) -> CheckerResult {
+        for _ in 0..self.rng.between(1, 5) {
+            self.machines.network.heal_all();
+            let senders: Vec<usize> = self.lost_nodes().collect();
+            let sender = self.rng.pick(&senders).copied().unwrap_or(0);
+            match self.rng.index(4) {
+                0 => {
+                    let (node, down_ns) = (
+                        self.rng.index(self.machines.nodes.len()),
+                        self.rng.between(10, 1_500) * MS,
+                    );
+                    self.machines.crash_after(0, node, down_ns);
+                }
+                1 => self.disturb_links(&[sender], Network::block),
+                2 => self.disturb_links(&senders, Network::start_burst),
+                _ => {}
+            }
+            let for_ns = self.rng.between(300, 2_000) * MS;
+            self.wait(for_ns)?;
+        }
+        Ok(())
+    }
+
+    fn disturb_links(&mut self, senders: &[usize], disturb: fn(&mut Network, usize, usize)) {
+        for sender in senders {
+            for survivor in &self.survivors {
+                disturb(&mut self.machines.network, *sender, *survivor);
+            }
+        }
+    }
+
+    fn retire(&mut self) -> CheckerResult {
+        let zone = zone_id(self.lost_zone);
+        let name = self
+            .newest_catalog()
+            .zones
+            .get(&zone)
+            .cloned()
+            .unwrap_or_default();
+        self.counts.retired += 1;
+
+        let retire = NodeRequest::ZoneRetire { name, force: true }.into();
+        self.request_until("the retirement", Some(&retire), |catalog| {
+            !catalog.zones.contains_key(&zone)
+        })
+    }
+
+    fn rebuild(&mut self) -> CheckerResult {
+        let (before, zone) = (self.newest_catalog(), zone_id(self.lost_zone));
+        for node in self.lost_nodes() {
+            if let Some(machine) = self.machines.nodes.get_mut(node) {
+                machine.lose_disk(&before);
+            }
+            self.machines.power_on(node);
+        }
+        self.counts.rebuilt += 1;
+
+        self.request_until("the rebuild", None, |catalog| {
+            let groups = catalog
+                .open_keyspaces()
+                .flat_map(|keyspace| &keyspace.groups);
+            groups.filter(|group| group.id.zone == zone).all(|group| {
+                let old = before.group_of(group.id.keyspace, group.id.shard, zone);
+                !group.disk_lost && old.is_none_or(|old| old.incarnation != group.incarnation)
+            })
+        })
+    }
+
+    fn newest_catalog(&self) -> Arc<Catalog> {
+        let catalogs = self
+            .survivors
+            .iter()
+            .filter_map(|node| self.machines.catalog(*node));
+        catalogs
+            .max_by_key(|catalog| catalog.revision)
+            .unwrap_or_default()
+    }
+
+    /// Sends `request` to survivors until the catalog shows that it `is_done`.
+    fn request_until(
+        &mut self,
+        what: &str,
+        request: Option<&Request>,
+        is_done: impl Fn(&Catalog) -> bool,
+    ) -> CheckerResult {
+        self.retry(what, |run, node| {
+            if is_done(&run.newest_catalog()) {
+                return Ok(Ok(()));
+            }
+            let results = run.call_all(node, request.into_iter().cloned().collect())?;
+            Ok(Err(format!("the last request returned {results:?}")))
+        })
+    }
+
+    /// Repeats `attempt` on random survivors until it returns a value instead of an obstacle.
+    fn retry<T>(
+        &mut self,
+        what: &str,
+        mut attempt: impl FnMut(&mut Self, usize) -> Result<Result<T, String>, Box<Violation>>,
+    ) -> Result<T, Box<Violation>> {
+        let deadline = self.machines.now() + STAGE_NS_MAX;
+        loop {
+            let node = self.rng.pick(&self.survivors).copied().unwrap_or(0);
+            match attempt(self, node)? {
+                Ok(value) => return Ok(value),
+                Err(obstacle) if self.machines.now() > deadline => {
+                    return Err(Violation::new(
+                        "liveness",
+                        self.machines.now(),
+                        format!("{what} does not finish: {obstacle}"),
+                    ));
+                }
+                Err(_) => self.wait(300 * MS)?,
+            }
+        }
+    }
+
+    /// Submits requests to `node` and waits for their results. `NO_QUORUM` stands for no response.
+    fn call_all(
+        &mut self,
+        node: usize,
+        requests: Vec<Request>,
+    ) -> Result<Vec<Result<Response, Error>>, Box<Violation>> {
+        let ids = requests
+            .into_iter()
+            .map(|request| self.machines.submit(node, request));
+        let ids = ids.collect::<Result<Vec<_>, _>>()?;
+
+        let deadline = self.machines.now() + REQUEST_TIMEOUT_NS;
+        while self.machines.now() < deadline
+            && !ids
+                .iter()
+                .all(|id| self.machines.responses.contains_key(id))
+        {
+            self.wait(STEP_NS)?;
+        }
+        let results = ids.iter().map(|id| self.machines.responses.remove(id));
+        Ok(results
+            .map(|result| result.unwrap_or(Err(Error::NoQuorum)))
+            .collect())
+    }
+
+    fn wait(&mut self, ns: u64) -> CheckerResult {
+        for _ in 0..ns / STEP_NS {
+            self.workload.step(&mut self.machines)?;
+            self.machines.run_for(STEP_NS)?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,198 @@
+//! Simulator tests for altering a keyspace, such as changing its mode, during a run.
+//!
+//! An alter can copy the data to a new keyspace (the successor), which then takes over the name.
+//! The tests check that all guarantees hold across mode changes, and that the checkers detect
+//! injected bugs, such as switching the name too early, or a shard of the old keyspace that keeps
+//! serving after it was sealed (closed to writes).
+//!
+//! Only a few seeds run here, because the test build is barely optimized.
+//! `kv-chaos swarm --alters always` runs hundreds.
+
+use meridian_core::catalog::Mode;
+use meridian_core::config::{BugSwitch, InjectedBugs};
+use meridian_sim::injected_bugs::InjectedBug;
+use meridian_sim::run::RunReport;
+use meridian_sim::scenario::{RunOptions, ScenarioToggle, Topology};
+use meridian_sim::trace::TraceWriter;
+
+use crate::recorded_seeds::run;
+
+fn run_seed(seed: u64, mode: Mode, topology: Topology, injected_bugs: InjectedBugs) -> RunReport {
+    let options = RunOptions {
+        topology: Some(topology),
+        alters: ScenarioToggle::Always,
+        injected_bugs,
+        ..RunOptions::plain(seed, 30, mode)
+    };
+    run(options, TraceWriter::default())
+}
+
+/// Runs `seeds`, asserts that none violates a guarantee, and returns the number of completed
+/// alters: those in which a new keyspace took over the name of the altered one.
+fn count_completed_alters(seeds: std::ops::Range<u64>, mode: Mode, topology: Topology) -> u64 {
+    let reports = seeds.map(|seed| run_seed(seed, mode, topology, InjectedBugs::default()));
+    let counts = reports.map(|report| {
+        let details = report.violation.as_ref();
+        let details = details.map(|violation| violation.details.join("\n"));
+        let details = details.unwrap_or_default();
+        assert!(
+            report.violation.is_none(),
+            "{:?}\n{details}",
+            report.failure_line()
+        );
+        report.stats.alters.completed
+    });
+    counts.sum()
+}
+
+/// Regression test for seed 20118. After an alter, the new keyspace's home zone ran anti-entropy
+/// with the old keyspace, which had already discarded the tombstone of a key. The home zone kept no
+/// tombstone either, so its mirrors returned the key forever.
+#[test]
+fn delete_that_the_home_zone_learns_by_anti_entropy_reaches_its_mirrors() {
+    let options = RunOptions {
+        topology: Some(Topology::THREE_BY_THREE),
+        alters: ScenarioToggle::Always,
+        ..RunOptions::plain(20_118, 60, Mode::Sync)
+    };
+    let report = run(options, TraceWriter::default());
+    assert!(report.violation.is_none(), "{:?}", report.failure_line());
+}
+
+/// Regression test for seed 2668. A transaction read from a keyspace, and was validated in the
+/// keyspace that replaced it in an alter, whose Raft log had reached the same index. An index is
+/// meaningless without the identity of its log, and applications never receive the index alone.
+#[test]
+fn read_from_the_old_keyspace_does_not_validate_against_the_successor_log() {
+    let options = RunOptions {
+        topology: Some(Topology::THREE_BY_ONE),
+        alters: ScenarioToggle::BySeed,
+        ..RunOptions::plain(2668, 60, Mode::Async)
+    };
+    let report = run(options, TraceWriter::default());
+    assert!(report.violation.is_none(), "{:?}", report.failure_line());
+}
+
+/// Searches seeds 1 to 40 for a violation caused by `injected_bugs`. Returns the one-line summary
+/// of the first violation, or an empty string if there is none.
+fn first_failure_line(injected_bugs: InjectedBugs) -> String {
+    let failure = (1..=40)
+        .map(|seed| run_seed(seed, Mode::Async, Topology::THREE_BY_ONE, injected_bugs))
+        .find(|report| report.violation.is_some());
+    failure
+        .as_ref()
+        .and_then(RunReport::failure_line)
+        .unwrap_or_default()
+}
+
+#[test]
+fn guarantees_hold_when_an_async_keyspace_is_altered() {
+    assert!(count_completed_alters(1..5, Mode::Async, Topology::THREE_BY_ONE) > 1);
+    assert!(count_completed_alters(5..7, Mode::Async, Topology::THREE_BY_THREE) > 0);
+}
+
+#[test]
+fn guarantees_hold_when_a_sync_keyspace_is_altered() {
+    assert!(count_completed_alters(11..15, Mode::Sync, Topology::THREE_BY_ONE) > 1);
+}
+
+#[test]
+fn guarantees_hold_when_a_snapshot_keyspace_changes_mode_or_home_zone() {
+    assert!(count_completed_alters(21..25, Mode::Snapshot, Topology::THREE_BY_ONE) > 1);
+}
+
+#[test]
+fn guarantees_hold_when_a_single_zone_keyspace_is_altered() {
+    assert!(count_completed_alters(31..33, Mode::Async, Topology::ONE_BY_THREE) > 0);
+}
+
+/// Regression test: a shard had just started another anti-entropy round when an alter replaced the
+/// old keyspace with the new one. This left the shard without a peer for that round.
+#[test]
+fn anti_entropy_does_not_hang_when_an_alter_completes_during_the_round() {
+    let failure_line = |seed, mode, topology| {
+        let options = RunOptions {
+            topology: Some(topology),
+            alters: ScenarioToggle::Always,
+            ..RunOptions::plain(seed, 60, mode)
+        };
+        run(options, TraceWriter::default()).failure_line()
+    };
+    assert_eq!(failure_line(35, Mode::Async, Topology::THREE_BY_ONE), None);
+    assert_eq!(
+        failure_line(9, Mode::Snapshot, Topology::THREE_BY_THREE),
+        None
+    );
+}
+
+fn sync_failure_line(seed: u64, topology: Topology) -> Option<String> {
+    let options = RunOptions {
+        topology: Some(topology),
+        alters: ScenarioToggle::Always,
+        ..RunOptions::plain(seed, 60, Mode::Sync)
+    };
+    run(options, TraceWriter::default()).failure_line()
+}
+
+/// Regression test for two seeds in which a zone loses its disks while a keyspace is being altered.
+/// * Seed 3667: a node lost its disk and, while catching up, received old cluster metadata that
+///   still listed its former disk. Its second core joined a Raft group under the id of the replica
+///   that had lost all its state.
+/// * Seed 297: the last write of a Raft group was kept for longer than the record of its op id.
+#[test]
+fn zone_that_loses_its_disks_during_an_alter_does_not_recreate_old_replicas() {
+    assert_eq!(sync_failure_line(297, Topology::THREE_BY_THREE), None);
+    assert_eq!(sync_failure_line(3667, Topology::THREE_BY_THREE), None);
+}
+
+/// Regression test: during an alter, a zone reported that it had all data, lost its disks before
+/// the new keyspace replaced the old one, and then served requests without that data.
+#[test]
+fn zone_that_loses_its_disks_before_an_alter_completes_serves_only_after_recovery() {
+    assert_eq!(sync_failure_line(2258, Topology::THREE_BY_ONE), None);
+}
+
+#[test]
+fn alter_that_completes_without_the_last_writes_is_detected() {
+    let injected_bugs = InjectedBugs {
+        move_before_final: BugSwitch::ON,
+        ..InjectedBugs::default()
+    };
+    let line = first_failure_line(injected_bugs);
+    assert!(line.contains("--plant move-before-final"), "{line:?}");
+}
+
+#[test]
+fn old_group_that_writes_after_its_final_report_is_detected() {
+    let injected_bugs = InjectedBugs {
+        unseal_in_round: BugSwitch::ON,
+        ..InjectedBugs::default()
+    };
+    let line = first_failure_line(injected_bugs);
+    assert!(line.contains("--plant unseal-in-round"), "{line:?}");
+}
+
+/// Returns the name of the first check that detects `bug`, an injected bug in how an alter passes
+/// leases and op ids on to the new keyspace. The runs use a `snapshot` keyspace, because that mode
+/// is altered most often.
+fn detecting_check(bug: InjectedBug) -> &'static str {
+    let options = |seed| RunOptions {
+        topology: Some(Topology::THREE_BY_ONE),
+        alters: ScenarioToggle::Always,
+        injected_bugs: bug.switches(),
+        ..RunOptions::plain(seed, 60, Mode::Snapshot)
+    };
+    let first = (8..80).find_map(|seed| run(options(seed), TraceWriter::default()).violation);
+    first.map_or("none", |violation| violation.check)
+}
+
+#[test]
+fn successor_that_is_ready_before_the_handover_is_detected() {
+    let check = detecting_check(InjectedBug::ReadyBeforeHandover);
+    assert!(["locks", "op-ids"].contains(&check), "{check}");
+}
+
+#[test]
+fn successor_that_keeps_the_leases_of_an_abandoned_round_is_detected() {
+    assert_eq!(detecting_check(InjectedBug::AdoptStaleRound), "locks");
+}

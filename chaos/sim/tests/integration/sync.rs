@@ -1,0 +1,124 @@
+//! Simulator tests for `sync` keyspaces.
+//!
+//! They check that all zones together provide the guarantees of a single store, even if one zone
+//! loses its disks. They also check that the checkers detect a write that is committed while it is
+//! durable in only one zone.
+//!
+//! Only a few seeds run here, because the test build is barely optimized.
+//! `kv-chaos swarm --mode sync` runs thousands.
+
+use meridian_core::catalog::Mode;
+use meridian_core::config::{BugSwitch, InjectedBugs};
+use meridian_sim::nemesis::FaultKind;
+use meridian_sim::run::RunReport;
+use meridian_sim::scenario::{RunOptions, Topology};
+use meridian_sim::trace::TraceWriter;
+
+use crate::recorded_seeds::run;
+
+/// The default duration of the load, in simulated seconds.
+const SECONDS: u64 = 20;
+
+fn run_seed(seed: u64, topology: Topology, injected_bugs: InjectedBugs) -> RunReport {
+    run_seed_for(seed, SECONDS, topology, injected_bugs)
+}
+
+fn run_seed_for(
+    seed: u64,
+    seconds: u64,
+    topology: Topology,
+    injected_bugs: InjectedBugs,
+) -> RunReport {
+    run(
+        RunOptions {
+            topology: Some(topology),
+            injected_bugs,
+            ..RunOptions::plain(seed, seconds, Mode::Sync)
+        },
+        TraceWriter::default(),
+    )
+}
+
+/// Runs a seed, asserts that it violates no guarantee and completes enough operations, and returns
+/// its report.
+fn run_and_check(seed: u64, topology: Topology) -> RunReport {
+    let report = run_seed(seed, topology, InjectedBugs::default());
+    let details = report.violation.as_ref();
+    let details = details.map(|violation| violation.details.join("\n"));
+    assert!(
+        report.violation.is_none(),
+        "{:?}\n{}",
+        report.failure_line(),
+        details.unwrap_or_default()
+    );
+    assert!(
+        report.stats.ok > 50,
+        "{} operations answered",
+        report.stats.ok
+    );
+    report
+}
+
+#[test]
+fn guarantees_hold_across_zones_under_faults() {
+    (401..403).for_each(|seed| drop(run_and_check(seed, Topology::THREE_BY_ONE)));
+    drop(run_and_check(411, Topology::THREE_BY_THREE));
+}
+
+#[test]
+fn loss_of_all_disks_in_one_zone_loses_no_acknowledged_write() {
+    let has_zone_wipe = |report: &RunReport| report.stats.faults.contains_key(&FaultKind::WipeZone);
+    let reports: Vec<RunReport> = (421..433)
+        .map(|seed| run_and_check(seed, Topology::THREE_BY_ONE))
+        .filter(has_zone_wipe)
+        .take(2)
+        .collect();
+    assert_eq!(reports.len(), 2, "a zone is wiped in two of the seeds");
+}
+
+/// Regression test: a replica installed a Raft snapshot, but its response was lost. The leader then
+/// offered snapshots forever.
+#[test]
+fn repeated_raft_snapshot_offer_gets_a_response() {
+    let report = run_seed_for(1638, 60, Topology::THREE_BY_THREE, InjectedBugs::default());
+    assert_eq!(report.failure_line(), None);
+}
+
+/// Regression test: a disk write of Raft log entries failed with an unknown outcome. After the
+/// restart, the entries turned out to be in the log, and were acknowledged.
+#[test]
+fn log_entries_left_by_a_failed_disk_write_count_as_durable() {
+    let report = run_seed_for(26, 60, Topology::THREE_BY_ONE, InjectedBugs::default());
+    assert_eq!(report.failure_line(), None);
+}
+
+/// Regression test: a node that had lost its disk rejoined its group while no Raft snapshot could
+/// reach it. It then reported that it had no version of a key.
+#[test]
+fn replica_is_not_queried_before_its_first_raft_snapshot() {
+    let report = run_seed_for(
+        40_668,
+        60,
+        Topology::THREE_BY_THREE,
+        InjectedBugs::default(),
+    );
+    assert_eq!(report.failure_line(), None);
+}
+
+#[test]
+fn commit_that_is_durable_in_only_one_zone_is_detected() {
+    let injected_bugs = InjectedBugs {
+        commit_in_one_zone: BugSwitch::ON,
+        ..InjectedBugs::default()
+    };
+    let failure = run_seed(1, Topology::THREE_BY_ONE, injected_bugs);
+    let violation = failure.violation.as_ref().map(|violation| violation.check);
+    assert_eq!(violation, Some("zones"), "{:?}", failure.failure_line());
+    let line = failure.failure_line().unwrap_or_default();
+    assert!(
+        line.contains(
+            "--mode sync --alters never --members never --backups never --retires never --caches never --corruption never --plant commit-in-one-zone"
+        ),
+        "{line}"
+    );
+}
