@@ -94,7 +94,12 @@ fn without_tests<'a>(lines: impl Iterator<Item = &'a str>) -> Vec<&'a str> {
 
 /// Reads all source files of `meridian-core`, except test files.
 pub(crate) fn core_sources() -> Vec<SourceFile> {
-    let directory = root().join("node/core/src");
+    read_sources("node/core")
+}
+
+/// Reads all source files of the crate in `directory`, except test files.
+pub(crate) fn read_sources(directory: &str) -> Vec<SourceFile> {
+    let directory = root().join(directory).join("src");
     let mut files = Vec::new();
     collect_rust_files(&directory, &mut files);
     files.sort();
@@ -102,7 +107,7 @@ pub(crate) fn core_sources() -> Vec<SourceFile> {
         let name = file.strip_prefix(&directory).unwrap().to_string_lossy();
         SourceFile::new(&name, &fs::read_to_string(file).unwrap())
     });
-    read.filter(|source| !source.name.contains("/tests"))
+    read.filter(|source| !source.name.contains("/tests") && !source.name.ends_with("_tests.rs"))
         .collect()
 }
 

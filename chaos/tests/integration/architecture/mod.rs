@@ -1,5 +1,5 @@
-//! Checks the architecture: dependencies between crates and between the layers of `meridian-core`,
-//! import cycles, and that the pure (deterministic, I/O-free) crates use no forbidden APIs.
+//! Checks the architecture: dependencies between crates and between the layers of the core and of
+//! the server, import cycles, and that the pure (deterministic, I/O-free) crates use no forbidden APIs.
 //!
 //! The checks scan the source text without a compiler, so they rely on rustfmt's formatting.
 
@@ -10,6 +10,7 @@ mod injected_bugs;
 mod layers;
 mod name_resolution;
 mod pure_crates;
+mod server_layers;
 mod upward_calls;
 
 use std::fs;
