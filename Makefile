@@ -1,5 +1,5 @@
-# Every target does its own setup: it installs prerequisites (deploy/prerequisites.sh), and compiles RocksDB once into a cache outside
-# the clone (deploy/rocksdb.sh). To use another target directory: CARGO_TARGET_DIR=... make test
+# Every target does its own setup: it installs prerequisites (deploy/prerequisites.sh), and compiles RocksDB once (deploy/rocksdb.sh).
+# RocksDB and Cargo's intermediate files are in a cache that all clones share (MERIDIAN_CACHE). Binaries go to target/ (CARGO_TARGET_DIR).
 
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
@@ -16,31 +16,42 @@ MODE ?= async
 ALTERS ?= by-seed
 SCENARIO ?= ordinary
 FROM ?= 1
-# The demo, containers and tests share one profile, so that the workspace is compiled once. Packages and benchmarks use `release`.
+# The package, the test binary and the filter of `make test`. These names are too common to take from the environment.
+P =
+KIND =
+T =
+
+export CARGO_BUILD_BUILD_DIR ?= $(or $(MERIDIAN_CACHE),$(HOME)/.cache/meridian)/build
+export RUSTC_WORKSPACE_WRAPPER := $(CURDIR)/.cargo/workspace-rustc.sh
+
+# Tests and containers use `dev`, paired benchmarks and long swarms `fast`, and packages and published figures `release`.
 PROFILE ?= dev
 # The dev profile leaves out jemalloc, which takes minutes to compile and matters only for performance.
-FEATURES = $(if $(filter dev,$(PROFILE)),--no-default-features --features meridian-storage/rocks)
-# Cargo recompiles a library for each set of features. With both binaries and one small test, it selects the features of `make test`.
-AS_TESTS = $(if $(filter dev,$(PROFILE)),--bin kv --bin kv-node --test formats)
+DEV_FEATURES = --no-default-features
+# Cargo compiles a library again for each set of features, so all builds of one profile select the same packages. Those of `dev` add one
+# small test, which enables the features of `make test`. Those of `release` leave out the simulator, which enables the injected bugs.
+SELECT_dev = --workspace $(DEV_FEATURES) --test formats
+SELECT_fast = --workspace
+SELECT_release = -p meridian-cli -p meridian-node -p meridian-benches
 
 # The prefix of every cargo command. ROCKSDB_LIB_DIR from the environment takes precedence.
 SETUP = deploy/prerequisites.sh; \
-	ROCKSDB_LIB_DIR=$${ROCKSDB_LIB_DIR:-$$(deploy/rocksdb.sh)}; \
+	ROCKSDB_LIB_DIR=$${ROCKSDB_LIB_DIR:-$$(deploy/rocksdb.sh $(ROCKSDB_OPTIONS))}; \
+	$(if $(ROCKSDB_OPTIONS),,$(REJECT_QUICK_ROCKSDB)) \
 	export ROCKSDB_LIB_DIR ROCKSDB_STATIC=1;
+REJECT_QUICK_ROCKSDB = if grep -q -s -e '^-Og ' "$$ROCKSDB_LIB_DIR/BUILD"; then \
+	echo "ROCKSDB_LIB_DIR names the demo's unoptimized RocksDB; unset it" >&2; exit 2; fi;
 
-# The prefix of the commands that compile tests. A RUSTC_WRAPPER from the environment takes precedence.
-TEST_SETUP = $(SETUP) export RUSTC_WRAPPER=$${RUSTC_WRAPPER:-$(CURDIR)/.cargo/unoptimized-tests.sh};
+# Only release binaries embed their commit, because each new value recompiles them.
+unexport KV_COMMIT
+COMMIT = $(if $(filter release,$(PROFILE)),KV_COMMIT=$$(git rev-parse --short=12 HEAD 2>/dev/null || true))
+# Builds the binaries that are named after it. PREBUILT=1 skips the build.
+BUILD = $(if $(PREBUILT),true,$(SETUP) $(COMMIT) cargo build --profile $(PROFILE) \
+	$(or $(SELECT_$(PROFILE)),$(error PROFILE must be dev, fast or release)))
+BUILD_CHAOS = $(BUILD) $(if $(filter release,$(PROFILE)),-p meridian-chaos) --bin kv-chaos
 
-# The prefix of every build of binaries. PREBUILT=1 skips the build.
-CARGO_BUILD = $(if $(PREBUILT),true,$(SETUP) KV_COMMIT=$$(git rev-parse --short=12 HEAD 2>/dev/null || true) \
-	cargo build --profile $(PROFILE) $(FEATURES) $(AS_TESTS))
-# Builds the binaries that are named after it, with the features of the whole workspace. These include kv-chaos's `injected-bugs`.
-BUILD = $(CARGO_BUILD) --workspace
-# Builds kv and kv-node. Every profile but dev selects only their packages, so that they contain no injected bugs.
-BUILD_SHIPPED = $(CARGO_BUILD) $(if $(filter dev,$(PROFILE)),--workspace,-p meridian-cli -p meridian-node) --bin kv --bin kv-node
-
-.PHONY: help demo tour up down
-.PHONY: setup build binaries all-binaries bench-binaries python image package release
+.PHONY: help demo demo-binaries tour up down
+.PHONY: setup build binaries all-binaries fast client bench-binaries python test-wheel image package release clean
 .PHONY: test build-tests fmt fmt-check clippy lint audit
 .PHONY: swarm swarm-long experiments
 .PHONY: conformance incidents python-check analytics-check grpc-check examples-check redis-check console-check
@@ -51,10 +62,12 @@ BUILD_SHIPPED = $(CARGO_BUILD) $(if $(filter dev,$(PROFILE)),--workspace,-p meri
 help: ## List the targets
 	@sed -n -E 's/^##@ (.*)/\n\1/p; s/^([a-z-]+):.*## /  \1\t/p' $(MAKEFILE_LIST) | expand -t 20
 
-# The dev profile optimizes the core for the simulator's sake, which takes minutes. Other targets reuse all but the core and the server.
-demo: ## Start three zones on this machine and open a prompt
-	@$(BUILD_SHIPPED) --config profile.dev.package.meridian-core.opt-level=0
+demo: demo-binaries ## Start three zones on this machine and open a prompt
 	@$(BIN_DIR)/kv demo
+
+demo-binaries: ROCKSDB_OPTIONS = $(if $(filter dev,$(PROFILE)),--quick)
+demo-binaries: ## Build kv and kv-node as quickly as possible, for the demo and the tutorial
+	@$(BUILD) --bin kv --bin kv-node --config .cargo/demo.toml
 
 tour: binaries ## Run a scripted tour on real data: a partition, conflicts, their resolution, a killed node
 	@PATH="$(BIN_DIR):$$PATH" deploy/tour.sh
@@ -73,24 +86,38 @@ setup: ## Install missing prerequisites and compile RocksDB once
 	@$(SETUP) echo "RocksDB: $$ROCKSDB_LIB_DIR"
 
 build: ## Build the whole workspace for development
-	@$(SETUP) cargo build --workspace --all-targets $(FEATURES)
+	@$(SETUP) cargo build --workspace --all-targets $(DEV_FEATURES)
 
-binaries: ## Build kv and kv-node (PROFILE=release for optimized builds)
-	@$(BUILD_SHIPPED)
+binaries: ## Build kv and kv-node (PROFILE=fast or PROFILE=release for optimized builds)
+	@$(BUILD) --bin kv --bin kv-node
 
-all-binaries: ## Build kv, kv-node and kv-chaos
-	@$(BUILD) --bin kv-chaos
-	@$(BUILD_SHIPPED)
+all-binaries: binaries ## Build kv, kv-node and kv-chaos
+	@$(BUILD_CHAOS)
+
+fast: override PROFILE = fast
+fast: ## Build optimized kv-node and kv-bench incrementally, in target/fast, with an unoptimized kv beside them
+	@$(BUILD) --bin kv-node --bin kv-bench
+	@$(MAKE) client PROFILE=dev
+	@ln -f "$(TARGET)/debug/kv" "$(BIN_DIR)/kv"
+
+client:
+	@$(BUILD) --bin kv
 
 bench-binaries: PROFILE = release
-bench-binaries: ## Build kv, kv-node, kv-bench and kv-chaos for benchmarks, in target/release
-	@$(BUILD_SHIPPED)
-	@$(BUILD) --bin kv-bench --bin kv-chaos
+bench-binaries: ## Build kv, kv-node, kv-bench and kv-chaos for published figures, in target/release
+	@$(BUILD) --bin kv --bin kv-node --bin kv-bench
+	@$(BUILD_CHAOS)
 
 python: PROFILE = release
 python: ## Build the Python wheel, in target/python
 	@deploy/prerequisites.sh
 	@CARGO_TARGET_DIR="$(TARGET)" python/wheel.sh "$(TARGET)/python" $(PROFILE)
+
+# The wheel that the checks install. It has the extension of the dev build, so it compiles nothing but that.
+test-wheel: override PROFILE = dev
+test-wheel:
+	@$(BUILD) --lib
+	@$(if $(PREBUILT),true,python3) .cargo/pack_wheel.py "$(BIN_DIR)/libmeridian_native.so" "$(TARGET)/python-check"
 
 image: binaries ## Build a container image of kv and kv-node; needs a Docker engine, but no registry
 	@deploy/containers.sh image "$(BIN_DIR)"
@@ -104,18 +131,16 @@ release: ## Build packages, image, wheel, checksums and release notes (SINCE=REV
 	@$(MAKE) binaries python PROFILE=release
 	@deploy/release/make.sh "$(TARGET)/release" "$(TARGET)/release-files" "$(TARGET)"/python/meridian-*.whl
 
+clean: ## Delete this clone's binaries, and the intermediate files of all clones
+	@cargo clean
+
 ##@ Check the code
 
-test: ## Run all tests of the workspace
-	@$(TEST_SETUP) if command -v cargo-nextest >/dev/null; then \
-		cargo nextest run --workspace $(FEATURES) --test-threads $$(($$(nproc) + 2)); \
-		cargo test --workspace $(FEATURES) --doc; \
-	else \
-		cargo test --workspace $(FEATURES); \
-	fi
+test: ## Run all tests, or one test binary (P=core, with KIND=integration for other than unit tests); T=NAME selects tests
+	@$(SETUP) .cargo/test.sh '$(P)' '$(KIND)' '$(T)' $(DEV_FEATURES)
 
 build-tests: ## Compile the tests without running them
-	@$(TEST_SETUP) cargo test --workspace $(FEATURES) --no-run
+	@$(SETUP) cargo test --workspace $(DEV_FEATURES) --no-run
 
 fmt: ## Format the Rust code
 	@cargo fmt --all
@@ -123,8 +148,9 @@ fmt: ## Format the Rust code
 fmt-check: ## Fail if any Rust code is not formatted
 	@cargo fmt --all --check
 
+# Clippy replaces the wrapper that keeps clones apart. It lints again when its options change, so one of them names the clone.
 clippy: ## Lint the Rust code; warnings are errors
-	@$(SETUP) cargo clippy --workspace --all-targets $(FEATURES) -- -D warnings
+	@$(SETUP) cargo clippy --workspace --all-targets $(DEV_FEATURES) -- -D warnings --remap-path-prefix="$(CURDIR)=."
 
 lint: ## Lint Python and shell files (ruff, mypy, shellcheck)
 	@.ci/lint.sh
@@ -135,36 +161,32 @@ audit: ## Check the dependencies' licenses and security advisories; needs intern
 
 ##@ Simulate faults
 
-swarm: ## Simulate a range of seeds (FROM=1 SEEDS=200 MODE=async ALTERS=by-seed SCENARIO=ordinary); use PROFILE=sim for thousands
-	@$(BUILD) --bin kv-chaos
+swarm: ## Simulate a range of seeds (FROM=1 SEEDS=200 MODE=async ALTERS=by-seed SCENARIO=ordinary); use PROFILE=fast for thousands
+	@$(BUILD_CHAOS)
 	@"$(BIN_DIR)/kv-chaos" swarm --from $(FROM) --seeds $(SEEDS) --mode $(MODE) --alters $(ALTERS) --scenario $(SCENARIO)
 
 swarm-long: SEEDS = 1000
 swarm-long: FROM := $(shell date +%s)
 swarm-long: ## Simulate new seeds of every mode and run the experiments (SEEDS=1000, 90 minutes or more on two cores); run it after changing the core
-	@for mode in async sync snapshot; do $(MAKE) swarm PROFILE=sim FROM=$(FROM) SEEDS=$(SEEDS) MODE=$$mode; done
-	@$(MAKE) swarm PROFILE=sim FROM=$$(($(FROM) + $(SEEDS))) SEEDS=$$(($(SEEDS) / 2)) ALTERS=always
-	@for scenario in witness disaster collections zone-loss; do $(MAKE) swarm PROFILE=sim FROM=$(FROM) SEEDS=$$(($(SEEDS) / 2)) SCENARIO=$$scenario || exit; done
-	@for mode in async sync snapshot; do $(MAKE) swarm PROFILE=sim FROM=$(FROM) SEEDS=$$(($(SEEDS) / 10)) MODE=$$mode SCENARIO=catch-up; done
+	@for mode in async sync snapshot; do $(MAKE) swarm PROFILE=fast FROM=$(FROM) SEEDS=$(SEEDS) MODE=$$mode; done
+	@$(MAKE) swarm PROFILE=fast FROM=$$(($(FROM) + $(SEEDS))) SEEDS=$$(($(SEEDS) / 2)) ALTERS=always
+	@for scenario in witness disaster collections zone-loss; do $(MAKE) swarm PROFILE=fast FROM=$(FROM) SEEDS=$$(($(SEEDS) / 2)) SCENARIO=$$scenario || exit; done
+	@for mode in async sync snapshot; do $(MAKE) swarm PROFILE=fast FROM=$(FROM) SEEDS=$$(($(SEEDS) / 10)) MODE=$$mode SCENARIO=catch-up; done
 	@$(MAKE) experiments SEEDS=3
 
 experiments: binaries ## Run the built-in experiments: all on the simulator (SEEDS=3), some on real processes
-	@$(BUILD) --bin kv-chaos
+	@$(BUILD_CHAOS)
 	@chaos/e2e/experiments.sh "$(BIN_DIR)"
 
 ##@ Test clients and protocols
 
-conformance: binaries ## Run every feature on every mode, topology and fault condition (OPTIONS="--topology 3x3 --condition killed")
-	@CARGO_TARGET_DIR="$(TARGET)" python/wheel.sh "$(TARGET)/python-check" dev
+conformance: binaries test-wheel ## Run every feature on every mode, topology and fault condition (OPTIONS="--topology 3x3 --condition killed")
 	@chaos/e2e/conformance.sh "$(BIN_DIR)" "$(TARGET)/python-check" $(OPTIONS)
 
-incidents: binaries ## Stage five incidents, and find each cause with the runbook for a slow or full cluster
-	@CARGO_TARGET_DIR="$(TARGET)" python/wheel.sh "$(TARGET)/python-check" dev
+incidents: binaries test-wheel ## Stage five incidents, and find each cause with the runbook for a slow or full cluster
 	@PROGRAM=incidents chaos/e2e/conformance.sh "$(BIN_DIR)" "$(TARGET)/python-check" $(OPTIONS)
 
-# The dev profile reuses most of the test build.
-python-check: binaries ## Test the Python package, its guide and its type hints against a temporary cluster
-	@CARGO_TARGET_DIR="$(TARGET)" python/wheel.sh "$(TARGET)/python-check" dev
+python-check: binaries test-wheel ## Test the Python package, its guide and its type hints against a temporary cluster
 	@chaos/e2e/python-check.sh "$(BIN_DIR)" "$(TARGET)/python-check"
 
 analytics-check: ## Run python-check with Spark and Dask as well
@@ -189,11 +211,11 @@ soak: all-binaries ## Run an hour of load on 10 million keys, through faults and
 	@"$(BIN_DIR)/kv-chaos" soak --report "$(TARGET)/soak.html" $(OPTIONS)
 
 members-check: binaries ## Grow a zone from one node to six, move the nodes and shrink it again, under load
-	@$(BUILD) --bin kv-chaos
+	@$(BUILD_CHAOS)
 	@chaos/e2e/members-check.sh "$(BIN_DIR)"
 
 repair-check: binaries ## Check that a zone replaces a dead node and rebuilds damaged ones by itself, under load
-	@$(BUILD) --bin kv-chaos
+	@$(BUILD_CHAOS)
 	@chaos/e2e/repair-check.sh "$(BIN_DIR)"
 
 upgrade-check: all-binaries ## Upgrade three zones of three nodes under load (OLD=the directory of a release's kv and kv-node)
@@ -210,7 +232,7 @@ drills: image ## Rehearse disasters on containers: two zones lost, each of two s
 	@chaos/e2e/drills.sh "$(BIN_DIR)" $(DRILLS)
 
 containers-check: binaries ## Test a temporary cluster in containers, with the tour and an experiment
-	@$(BUILD) --bin kv-chaos
+	@$(BUILD_CHAOS)
 	@chaos/e2e/containers-check.sh "$(BIN_DIR)"
 
 chart-check: ## Lint the Helm chart and test its values schema; needs micromamba

@@ -7,7 +7,10 @@
 # with the same defines, as a plain `cargo build` compiles (from the crate librocksdb-sys that Cargo.lock names), but in
 # a few large units: most of the time of the stock form goes into reading the same headers 343 times.
 #
-# Cache:  ${MERIDIAN_CACHE:-$HOME/.cache/meridian}/rocksdb/<key>, and `current`, a link to the newest.
+# With --quick it prints that folder too if it is cached. Otherwise it compiles with -Og, in half of the time and under
+# another key. That is enough for the demo, but not for tests, benchmarks or packages.
+#
+# Cache:  ${MERIDIAN_CACHE:-$HOME/.cache/meridian}/rocksdb/<key>, and `current`, a link to the newest optimized one.
 #         The key names everything the result depends on, so a changed Cargo.lock or compiler makes a new folder.
 # Safety: a folder appears under its key complete or not at all (compiled elsewhere, then renamed); two runs at once
 #         compile once (flock).
@@ -54,14 +57,24 @@ case $(uname -m) in
 esac
 
 compiler=$("$cxx" -dumpfullversion 2>/dev/null || "$cxx" -dumpversion)
-fingerprint=$(printf '%s\n' "${flags[@]}" "$lz4_version" "$zstd_version" "$("$cxx" --version | head -n 1)" "$units" "$unused" |
-    sha256sum | cut -c 1-8)
-features_joined=$(IFS=-; echo "${features[*]}")
-key="${rocksdb_version}-${features_joined}-$(basename "$cxx")${compiler}-$(uname -m)-${fingerprint}"
-key=${key//[^A-Za-z0-9._+-]/_}
-final=$cache/$key
+choose_key() {
+    fingerprint=$(printf '%s\n' "${flags[@]}" "$lz4_version" "$zstd_version" "$("$cxx" --version | head -n 1)" "$units" "$unused" |
+        sha256sum | cut -c 1-8)
+    features_joined=$(IFS=-; echo "${features[*]}")
+    key="${rocksdb_version}-${features_joined}-$(basename "$cxx")${compiler}-$(uname -m)-${fingerprint}"
+    key=${key//[^A-Za-z0-9._+-]/_}
+    final=$cache/$key
+}
+choose_key
+case $* in
+    '') ;;
+    # xxHash forces calls through pointers to be inlined, which fails at this level.
+    --quick) [[ -f $final/librocksdb.a ]] || { flags[0]=-Og; flags+=(-DXXH_NO_INLINE_HINTS=1); choose_key; } ;;
+    *) say "usage: rocksdb.sh [--quick]"; exit 2 ;;
+esac
 
 finish() {
+    [[ ${flags[0]} == -O2 ]] || { echo "$final"; return; }
     # The link is renamed into place too, so that a reader never finds it missing.
     ln -sfn "$key" "$cache/.current.$$"
     mv -fT "$cache/.current.$$" "$cache/current"

@@ -36,7 +36,7 @@ mod control;
 mod core;
 pub mod error;
 mod format;
-#[cfg(feature = "injected-bugs")]
+#[cfg(any(test, feature = "injected-bugs"))]
 pub mod format_samples;
 pub mod ids;
 mod leader;
@@ -53,7 +53,7 @@ mod recovery_steps;
 mod replica;
 mod replication;
 mod requests;
-#[cfg(feature = "injected-bugs")]
+#[cfg(any(test, feature = "injected-bugs"))]
 pub mod scripted;
 pub mod scrub;
 pub mod shard;

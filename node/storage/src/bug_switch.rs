@@ -9,11 +9,11 @@ use std::fmt;
 /// exist and [`BugSwitch::is_on`] is constant `false`, so the compiler removes the faulty branches.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub struct BugSwitch {
-    #[cfg(feature = "injected-bugs")]
+    #[cfg(any(test, feature = "injected-bugs"))]
     is_on: bool,
 }
 
-#[cfg(feature = "injected-bugs")]
+#[cfg(any(test, feature = "injected-bugs"))]
 impl BugSwitch {
     /// The bug is turned off.
     pub const OFF: Self = Self { is_on: false };
@@ -32,7 +32,7 @@ impl BugSwitch {
     }
 }
 
-#[cfg(not(feature = "injected-bugs"))]
+#[cfg(not(any(test, feature = "injected-bugs")))]
 impl BugSwitch {
     /// The bug is turned off.
     pub const OFF: Self = Self {};
@@ -49,7 +49,7 @@ impl BugSwitch {
     }
 }
 
-#[cfg(not(feature = "injected-bugs"))]
+#[cfg(not(any(test, feature = "injected-bugs")))]
 const _: () = assert!(size_of::<BugSwitch>() == 0);
 
 impl fmt::Debug for BugSwitch {

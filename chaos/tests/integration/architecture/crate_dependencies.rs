@@ -58,6 +58,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "meridian-tls",
         ],
     ),
+    (".cargo/features", &[]),
     ("python", &["meridian-client"]),
     (
         "chaos/sim",
