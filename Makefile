@@ -51,7 +51,7 @@ BUILD = $(if $(PREBUILT),true,$(SETUP) $(COMMIT) cargo build --profile $(PROFILE
 BUILD_CHAOS = $(BUILD) $(if $(filter release,$(PROFILE)),-p meridian-chaos) --bin kv-chaos
 
 .PHONY: help demo demo-binaries tour up down
-.PHONY: setup build binaries all-binaries fast client bench-binaries python test-wheel image package release clean
+.PHONY: setup build binaries all-binaries fast client bench-binaries python test-wheel image package release clean clean-workspace
 .PHONY: test build-tests fmt fmt-check clippy lint audit
 .PHONY: swarm swarm-long experiments
 .PHONY: conformance incidents python-check analytics-check grpc-check examples-check redis-check console-check
@@ -133,6 +133,9 @@ release: ## Build packages, image, wheel, checksums and release notes (SINCE=REV
 
 clean: ## Delete this clone's binaries, and the intermediate files of all clones
 	@cargo clean
+
+clean-workspace:
+	@cargo clean --workspace
 
 ##@ Check the code
 

@@ -8,6 +8,7 @@
 )]
 
 mod architecture;
+mod ci_report;
 mod command_line;
 mod doc_links;
 mod local;
