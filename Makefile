@@ -53,7 +53,7 @@ BUILD_CHAOS = $(BUILD) $(if $(filter release,$(PROFILE)),-p meridian-chaos) --bi
 .PHONY: help demo demo-binaries tour up down
 .PHONY: setup build binaries all-binaries fast client bench-binaries python test-wheel image package release clean clean-workspace
 .PHONY: test build-tests fmt fmt-check clippy lint audit
-.PHONY: swarm swarm-long experiments
+.PHONY: pair swarm swarm-long experiments
 .PHONY: conformance incidents python-check analytics-check grpc-check examples-check redis-check console-check
 .PHONY: soak members-check repair-check upgrade-check sites-check space-check drills containers-check chart-check kubernetes-check
 
@@ -161,6 +161,12 @@ lint: ## Lint Python and shell files (ruff, mypy, shellcheck)
 audit: ## Check the dependencies' licenses and security advisories; needs internet access; run it before a release
 	@command -v cargo-deny >/dev/null || cargo install --locked cargo-deny
 	@cargo deny check
+
+##@ Measure
+
+pair: WORKLOADS = put get
+pair: ## Compare CPU time, bytes written and rate with another revision (BASE=REVISION WORKLOADS="put get" ROUNDS=8); WORKLOADS= runs all
+	@benches/pair.sh "$(TARGET)" '$(BASE)' $(WORKLOADS)
 
 ##@ Simulate faults
 
