@@ -13,7 +13,6 @@ mkdir -p "$cache"
 work=$(mktemp -d "$cache/run.XXXX")
 pids=()
 namespaces=()
-mounts=()
 # The process id of each Meridian node, by its number.
 node_pids=()
 # Further flags for every Meridian node.
@@ -24,12 +23,11 @@ for name in $(compgen -e KV_); do unset "$name"; done
 export XDG_CONFIG_HOME=$work XDG_STATE_HOME=$work
 
 clean_up() {
-    local code=$? namespace mount
+    local code=$? namespace
     if ((${#pids[@]})); then
         { kill -9 "${pids[@]}" && wait "${pids[@]}"; } 2>/dev/null || true
     fi
     for namespace in "${namespaces[@]}"; do ip netns delete "$namespace"; done
-    for mount in "${mounts[@]}"; do umount "$mount"; done
     if [[ -n ${KEEP:-} ]]; then echo "data and logs: $work" >&2; else rm -rf "$work"; fi
     exit "$code"
 }
