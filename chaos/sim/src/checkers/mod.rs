@@ -13,7 +13,7 @@
 //!   past states of the Raft groups that `cut_history` records.
 //!
 //! The other checkers run at the end. They use the clients' requests and responses
-//! (`sim::history`), the causal history derived from those (`causal_history`), and the state read
+//! (`history`), the causal history derived from those (`causal_history`), and the state read
 //! directly from the storage engines (`final_state`). They are `convergence`, `durability`,
 //! `expiry`, `tombstones`, `linearizability`, `registers` and `sessions`, plus `mode_changes` and
 //! `promotions` for the guarantees that apply when a mode change or a failover replaces a keyspace

@@ -3,7 +3,7 @@
 //! * the survivors apply the same entries, and never have two leaders in one term (`apply`, `leaders`);
 //! * the recovered cluster uses no catalog revision or keyspace id of the lost zones (`ids`).
 //!
-//! It also determines which committed writes were in a survivor's log. `sim::disaster` checks that
+//! It also determines which committed writes were in a survivor's log. `crate::disaster` checks that
 //! those are kept.
 
 use std::collections::{BTreeMap, BTreeSet};

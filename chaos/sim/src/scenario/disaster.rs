@@ -1,4 +1,4 @@
-//! Generates the environment of a run in which most zones are lost. `sim::disaster` draws the events.
+//! Generates the environment of a run in which most zones are lost. `crate::disaster` draws the events.
 
 use meridian_core::catalog::{Mode, Policy};
 use meridian_core::config::ConfigurableLimits;

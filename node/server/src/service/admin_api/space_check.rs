@@ -2,7 +2,7 @@
 //!
 //! The check rests on estimates, and leaves out the nodes that do not respond, so that it never
 //! blocks a change that works without them. A copy that runs out of space after all pauses
-//! (`run::disk_space_monitor`).
+//! (`monitors::disk_space`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
