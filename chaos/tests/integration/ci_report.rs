@@ -60,15 +60,13 @@ fn every_failure_among_parallel_stages_is_named() {
 #[test]
 fn interrupted_run_names_the_stage_that_was_running() {
     // The stage lasts until the report has removed its directory.
-    let (has_passed, end) = run(
-        "hang() {
+    let (has_passed, end) = run("hang() {
              echo waiting for a leader
              until [[ -s $results/members.log ]]; do :; done
              kill -TERM $$
              while [[ -d $results ]]; do :; done
          }
-         run members hang",
-    );
+         run members hang");
 
     assert!(!has_passed && end.ends_with("in: members"), "{end}");
     assert!(

@@ -96,16 +96,7 @@ pub(super) async fn start(
         .map(|_| ConsoleSessions::from_config(config));
     let admin = admin_service(config, node, &access, sessions.clone());
     let redis = redis_frontend(config, node, &access)?;
-    let scraper = Arc::new(Scraper {
-        calls: Arc::clone(&node.calls),
-        engine: Arc::clone(&node.engine),
-        tls: Arc::clone(&node.tls),
-        memory: config.memory,
-        client_buffers: Arc::clone(&node.client_buffers),
-        catch_ups: node.catch_ups.clone(),
-        access: access.clone(),
-        connections: ConnectionCount::new(listeners.clients.permits()),
-    });
+    let scraper = scraper(config, node, &access, &listeners.clients);
     let (health, services) = client_services(config, node, &admin, &scraper);
     let proxy = CallProxy::new(
         &node.calls,
@@ -157,6 +148,24 @@ pub(super) async fn start(
         stop_redis,
         stop_clients,
         stop_others,
+    })
+}
+
+fn scraper(
+    config: &NodeConfig,
+    node: &RunningNode,
+    access: &AccessLayer,
+    clients: &LimitedListener,
+) -> Arc<Scraper> {
+    Arc::new(Scraper {
+        calls: Arc::clone(&node.calls),
+        engine: Arc::clone(&node.engine),
+        tls: Arc::clone(&node.tls),
+        memory: config.memory,
+        client_buffers: Arc::clone(&node.client_buffers),
+        catch_ups: node.catch_ups.clone(),
+        access: access.clone(),
+        connections: ConnectionCount::new(clients.permits()),
     })
 }
 

@@ -68,10 +68,7 @@ impl AdminService {
                 .collect(),
             peers: peer_status::peer_statuses(&self.calls, &catalog),
             waiting: backlog,
-            store_bytes: self.engine.0.size_bytes().unwrap_or_else(|error| {
-                tracing::warn!(%error, "cannot measure the size of the store");
-                0
-            }),
+            store_bytes: self.store_bytes(),
             differences: calls.cluster.config_mismatches(),
             level: catalog.level.0,
             level_known: calls.cluster.local.announcement.level.0,
@@ -109,6 +106,13 @@ impl AdminService {
             keyspaces_over_quota: sizes.over_quota(&catalog),
             stale_mirrors: mirrors.iter().filter_map(stale_mirror_to_wire).collect(),
         }
+    }
+
+    fn store_bytes(&self) -> u64 {
+        self.engine.0.size_bytes().unwrap_or_else(|error| {
+            tracing::warn!(%error, "cannot measure the size of the store");
+            0
+        })
     }
 
     async fn query_cores<'a>(
