@@ -24,7 +24,7 @@ pub(crate) struct CoordinatedAttempt {
     pub(super) term: u64,
     pub(super) transaction: Transaction,
     pub(super) parts: BTreeMap<ShardId, TransactionPart>,
-    /// `None` while the anchor's log is below feature level `WRITTEN_PARTS`.
+    /// `None` while the cluster is below feature level `WRITTEN_PARTS`.
     pub(super) written_parts: Option<WrittenParts>,
     pub(super) votes: BTreeMap<ShardId, PrepareVote>,
     pub(super) is_deciding: bool,

@@ -180,8 +180,10 @@ impl Core {
         }
         let id = TransactionId::new(routed.group, self.rng.random());
         self.coordinations.by_op_id.insert(op_key, id);
+
+        // The log of a new shard is still below the catalog's level, and is raised before the decision.
         let shard = self.groups.group(routed.group).and_then(Group::shard);
-        let level = shard.map(|shard| shard.meta().feature_level);
+        let level = shard.map(|shard| shard.meta().feature_level.max(self.node.catalog.level));
         let coordination = CoordinatedAttempt {
             written_parts: (level >= Some(FeatureLevel::WRITTEN_PARTS))
                 .then(|| WrittenParts::count(parts.values())),

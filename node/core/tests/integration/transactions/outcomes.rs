@@ -1,6 +1,9 @@
 //! Tests for the outcome of a transaction when a node crashes, and for concurrent reads and writes
 //! of the transaction's keys.
 
+use meridian_causal::ZoneId;
+use meridian_core::api::request::KeyspaceCreate;
+
 use super::*;
 
 #[test]
@@ -140,4 +143,49 @@ fn retry_of_a_committed_transaction_is_reported_as_repeated() {
     };
     assert!(repeated.repeated && repeated.succeeded);
     world.assert_unlocked(&[0, 1]);
+}
+
+/// A new shard's log is below the cluster's feature level until it has applied its first entry.
+#[test]
+fn first_transaction_of_a_new_keyspace_counts_only_the_shards_that_it_writes() {
+    let mut world = TransactionCluster::bootstrap(1, 0);
+    let create = KeyspaceCreate {
+        name: "shop".to_owned(),
+        shards: Some(SHARDS),
+        policy: Policy::default(),
+        local_zone: ZoneId(1),
+    };
+    let id = world.send(0, Request::from(create));
+    let Some(Ok(Response::KeyspaceCreated(keyspace))) = world.take_response(id) else {
+        panic!("not created without a tick")
+    };
+
+    let (written, key) = (shard_key(0), to_bytes(&shard_key(1)));
+    let transaction = Transaction {
+        keyspace,
+        op_id: world.op_id(),
+        compare: Vec::new(),
+        then: vec![put(&written, "new"), TransactionAction::Get { key }],
+        otherwise: Vec::new(),
+    };
+    let id = world.send(0, Request::from(transaction));
+    let response = world.take_response(id);
+    assert!(
+        matches!(response, Some(Ok(Response::Transacted(_)))),
+        "{response:?}"
+    );
+
+    let read = Read {
+        keyspace,
+        level: ReadLevel::Linearizable,
+        query: Query::Get {
+            key: to_bytes(&written),
+        },
+        session: None,
+    };
+    let id = world.send(0, Request::from(read));
+    let Some(Ok(Response::Read(ReadResult::Key(set)))) = world.take_response(id) else {
+        panic!("not read")
+    };
+    assert_eq!(set.siblings()[0].transaction.unwrap().parts, 1);
 }
