@@ -4,8 +4,10 @@ import math
 import statistics
 from dataclasses import dataclass
 
-# Two clusters of one build differ by about this much, however long they are measured.
+# A smaller difference is not reported.
 TOLERANCE = 0.03
+# A confidence interval that reaches further from 1 does not show that the builds are equal.
+RESOLUTION = 0.10
 
 # The two-sided 99% quantiles of Student's t distribution, by the number of rounds. More rounds use the last.
 T_QUANTILES = {2: 63.66, 3: 9.92, 4: 5.84, 5: 4.60, 6: 4.03, 7: 3.71, 8: 3.50, 10: 3.25, 15: 2.98, 30: 2.76}
@@ -68,5 +70,8 @@ def compare(name: str, new: list[Measurement], old: list[Measurement], writes: b
 
     ratios = {"CPU time": cpu, "rate": rate}
     found = [f"{label} {ratio.mean - 1:+.0%}" for label, ratio in ratios.items() if ratio.is_different()]
-    unresolved = f"no difference found (CPU time between {cpu.low - 1:+.0%} and {cpu.high - 1:+.0%})"
-    return row, f"{name}: {', '.join(found) or unresolved}"
+    if found:
+        return row, f"{name}: {', '.join(found)}"
+    is_precise = 1 - RESOLUTION <= cpu.low and cpu.high <= 1 + RESOLUTION
+    verdict = "no difference" if is_precise else "inconclusive, so raise ROUNDS"
+    return row, f"{name}: {verdict} (CPU time between {cpu.low - 1:+.0%} and {cpu.high - 1:+.0%})"
