@@ -5,7 +5,6 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory as _, Parser as _};
 use meridian_node_server::config::{Args, ConfigError, ConfigFile, LogFormat, NodeConfig};
-use tracing_subscriber::EnvFilter;
 
 /// The global allocator. jemalloc is used because a long-running store fragments the heap of the
 /// system allocator.
@@ -57,21 +56,8 @@ fn log_format(args: &Args) -> LogFormat {
         .unwrap_or_else(|| from_file().unwrap_or_default())
 }
 
-/// Returns the log filter. The `audit` target, which records who changed the cluster, is enabled at
-/// any log level unless `RUST_LOG` configures that target explicitly.
-fn log_filter() -> EnvFilter {
-    let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new("info"));
-    if filter.to_string().contains("audit") {
-        return filter;
-    }
-    match "audit=info".parse() {
-        Ok(directive) => filter.add_directive(directive),
-        Err(_) => filter,
-    }
-}
-
 fn init_logging(format: LogFormat) {
-    let filter = log_filter();
+    let filter = meridian_node::log_filter(std::env::var("RUST_LOG").ok().as_deref());
     let log = tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_writer(std::io::stderr);
