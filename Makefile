@@ -66,10 +66,10 @@ demo: demo-binaries ## Start three zones on this machine and open a prompt
 	@$(BIN_DIR)/kv demo
 
 demo-binaries: ROCKSDB_OPTIONS = $(if $(filter dev,$(PROFILE)),--quick)
-demo-binaries: ## Build kv and kv-node as quickly as possible, for the demo and the tutorial
+demo-binaries: ## Build kv and kv-node as quickly as possible, for the demo, the tour and the tutorial
 	@$(BUILD) --bin kv --bin kv-node --config .cargo/demo.toml
 
-tour: binaries ## Run a scripted tour on real data: a partition, conflicts, their resolution, a killed node
+tour: demo-binaries ## Run a scripted tour on real data: a partition, conflicts, their resolution, a killed node
 	@PATH="$(BIN_DIR):$$PATH" deploy/tour.sh
 
 up: ## Start three zones in containers (NODES=3: three nodes per zone; WAN=1: delays between zones)
