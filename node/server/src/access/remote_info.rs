@@ -1,4 +1,4 @@
-//! What a request's connection reveals about its client.
+//! The address, identity and state of the client's connection, which each request carries.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

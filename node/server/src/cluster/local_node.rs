@@ -7,7 +7,7 @@ use meridian_proto::kv::v1 as kv;
 
 use crate::config::{LoopbackName, NodeConfig};
 
-/// Who this node is, and how it presents itself to peers and clients.
+/// The identity of this node, and the settings that it announces to peers and clients.
 #[derive(Debug)]
 pub struct LocalNode {
     /// The node's id, which is never reused.

@@ -1,5 +1,5 @@
-//! What this node knows about its cluster: the catalog, the Raft leaders, the agreed time, and which
-//! peers respond and how fast.
+//! This node's state of the cluster: the catalog, the Raft leaders, the agreed time, and the
+//! reachability and round-trip times of peers.
 
 pub mod access_rules;
 pub(crate) mod clock;

@@ -75,7 +75,7 @@ pub(crate) struct LinkLoad {
 /// This node's links (message streams) to all other nodes of the cluster.
 #[derive(Debug)]
 pub struct Links {
-    /// What each connected peer has announced.
+    /// The version information of each connected peer.
     pub peer_versions: PeerVersions,
     context: LinkContext,
     /// Peer addresses from the cluster file, the configuration file that lists the cluster's nodes.
