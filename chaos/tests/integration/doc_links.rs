@@ -18,13 +18,20 @@ fn read_repository() -> RepositoryFiles {
     files
 }
 
+/// Adds the entries of `dir`. Directories without a file are left out: Git does not store them, so
+/// a reference to one would pass here and fail in a fresh clone.
 fn walk(dir: &Path, prefix: &str, files: &mut RepositoryFiles) {
     for entry in fs::read_dir(dir).unwrap() {
         let path = entry.unwrap().path();
         let file_name = path.file_name().unwrap().to_str().unwrap();
         if path.is_dir() && !["target", ".git"].contains(&file_name) {
+            let count_before = files.len();
             walk(&path, &format!("{prefix}{file_name}/"), files);
+            if files.len() == count_before {
+                continue;
+            }
         }
+
         let has_text =
             path.is_file() && (has_extension(file_name, "md") || has_extension(file_name, "rs"));
         let text = has_text.then(|| fs::read_to_string(&path).unwrap());
