@@ -31,6 +31,7 @@ fn sibling(dot: Dot) -> Sibling {
             id: 99,
         }),
         transaction: None,
+        ttl_change: None,
     }
 }
 

@@ -370,6 +370,7 @@ pub fn format_content(content: &Content) -> String {
         | Content::Add(_)
         | Content::AddAndExpire(_)
         | Content::SetExpiry
+        | Content::TtlChange(_)
         | Content::Fields(_)
         | Content::Members(_)
         | Content::Map(_)

@@ -78,6 +78,7 @@ fn register_record(operation: &Operation, read_level: ReadLevel) -> Option<Regis
             | Content::Add(_)
             | Content::AddAndExpire(_)
             | Content::SetExpiry
+            | Content::TtlChange(_)
             | Content::Fields(_)
             | Content::Members(_)
             | Content::Map(_)

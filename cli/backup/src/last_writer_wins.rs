@@ -49,6 +49,7 @@ fn to_sibling_set(versions: &[BackupVersion]) -> SiblingSet {
             expires_at_ms: Some(version.expires_at_ms).filter(|time| *time > 0),
             op_id: None,
             transaction: None,
+            ttl_change: None,
         };
         set.apply(sibling, &replaced, &received);
     }

@@ -1,6 +1,6 @@
 //! Per-key digests that two zones compare to check that they store the same data.
 //!
-//! A digest covers the key and the dots and contents of its siblings. It excludes the causal
+//! A digest covers the key and the dots, TTL changes and contents of its siblings. It excludes the causal
 //! context, because contexts differ between zones while replication is incomplete. A key without a
 //! live sibling has no digest, because zones drop its tombstones at different times.
 
@@ -21,8 +21,10 @@ impl SiblingSet {
         let mut hasher = blake3::Hasher::new_keyed(DIGEST_KEY);
         update_sized(&mut hasher, key);
         for sibling in self.siblings() {
-            hasher.update(&sibling.dot.incarnation.raw().to_be_bytes());
-            hasher.update(&sibling.dot.counter.to_be_bytes());
+            for dot in sibling.dots() {
+                hasher.update(&dot.incarnation.raw().to_be_bytes());
+                hasher.update(&dot.counter.to_be_bytes());
+            }
             match &sibling.content {
                 Content::Value(value) => update_sized(hasher.update(&[1]), value),
                 Content::Tombstone | Content::Clear(_) => {
@@ -42,6 +44,7 @@ impl SiblingSet {
                 | Content::SetExpiry
                 | Content::Fields(_)
                 | Content::Members(_)
+                | Content::TtlChange(_)
                 | Content::Nothing => {}
             }
         }

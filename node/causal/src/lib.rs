@@ -20,7 +20,7 @@
 //!
 //! Start with `context`, `sibling_set` and `write_context`, in that order. Counters are in
 //! `counter` and `resolve_write`, last-writer-wins is in `lww`, and maps are in `subkey` and `map`.
-//! `codec` and `context_token` can be read independently.
+//! `ttl_change` changes the TTL of a plain value. `codec` and `context_token` can be read independently.
 //!
 //! The sibling set follows Preguiça et al., "Dotted Version Vectors: Logical Clocks for Optimistic
 //! Replication" (2012), with the single dots of Almeida et al., "Scalable and Accurate Causality
@@ -45,6 +45,7 @@ mod sibling;
 mod sibling_set;
 mod sibling_set_codec;
 mod subkey;
+mod ttl_change;
 mod version_grouping;
 mod version_vector;
 mod write_context;
@@ -74,6 +75,7 @@ pub use subkey::{
     SUBKEY_OVERHEAD_BYTES, SUBKEY_PREFIX, SUBKEY_RANGE_END, Subkey, SubkeyKind, parent_key,
     subkey_prefix,
 };
+pub use ttl_change::{TtlChange, TtlTargets, TtlWrite};
 pub use version_grouping::{GroupedVersion, NEVER_MS, SiblingDedup};
 pub use version_vector::VersionVector;
 pub use write_context::{ReplaceMode, put_context};

@@ -7,7 +7,7 @@
 
 use std::borrow::Cow;
 
-use crate::{CausalContext, Dot, Hlc, Sibling, SiblingDedup, SiblingSet};
+use crate::{Dot, Hlc, Sibling, SiblingDedup, SiblingSet};
 
 impl SiblingSet {
     /// Returns the set without the values that lose under last-writer-wins. What remains is the
@@ -21,10 +21,7 @@ impl SiblingSet {
         }
         let is_visible = |sibling: &&Sibling| !losers.contains(&sibling.dot);
         let visible: Vec<Sibling> = self.siblings().iter().filter(is_visible).cloned().collect();
-        let mut context = CausalContext::new();
-        for sibling in &visible {
-            context.insert(sibling.dot);
-        }
+        let context = Sibling::context_of(&visible);
         Cow::Owned(Self::from_valid_parts(context, visible).with_map_context())
     }
 

@@ -9,7 +9,7 @@
 use crate::counter::lifetime::{ActorExpiry, ExpiryByActor};
 use crate::counter::{ActorTotal, ResetPoint};
 use crate::{
-    CausalContext, Clear, Content, CounterState, Dot, Incarnation, Sibling, SiblingSet,
+    CausalContext, Clear, Content, CounterState, Dot, Incarnation, Sibling, SiblingSet, TtlTargets,
     VersionVector,
 };
 
@@ -92,6 +92,10 @@ impl ActorRenaming {
             }
             Content::TombstoneWithReset(record) => Content::TombstoneWithReset(tally(record)),
             Content::Clear(clear) => Content::Clear(Box::new(self.rename_clear(clear))),
+            Content::TtlChange(targets) => Content::TtlChange(Box::new(TtlTargets {
+                value: targets.value.clone(),
+                versions: self.rename_siblings(&targets.versions, split),
+            })),
             Content::Value(_)
             | Content::Tombstone
             | Content::Add(_)
@@ -204,14 +208,26 @@ impl ActorRenaming {
     /// Returns a set with the same writes under their new dots. See [`ActorRenaming::rename_content`]
     /// for `split`.
     pub fn rename_set(self, set: &SiblingSet, split: Option<IncrementSplit>) -> SiblingSet {
-        let siblings = set.siblings().iter().map(|sibling| Sibling {
-            dot: self.rename_dot(sibling.dot),
-            content: self.rename_content(&sibling.content, split),
-            ..sibling.clone()
-        });
-        let mut siblings: Vec<Sibling> = siblings.collect();
-        siblings.sort_by_key(|sibling| sibling.dot);
+        let siblings = self.rename_siblings(set.siblings(), split);
         SiblingSet::from_valid_parts(self.rename_context(set.context()), siblings)
+    }
+
+    fn rename_siblings(self, siblings: &[Sibling], split: Option<IncrementSplit>) -> Vec<Sibling> {
+        let rename = |sibling: &Sibling| {
+            let mut renamed = Sibling {
+                dot: self.rename_dot(sibling.dot),
+                content: self.rename_content(&sibling.content, split),
+                ..sibling.clone()
+            };
+            if let Some(change) = &mut renamed.ttl_change {
+                change.dot = self.rename_dot(change.dot);
+            }
+            renamed
+        };
+
+        let mut renamed: Vec<Sibling> = siblings.iter().map(rename).collect();
+        renamed.sort_by_key(|sibling| sibling.dot);
+        renamed
     }
 }
 
@@ -280,6 +296,7 @@ mod tests {
                 expires_at_ms: None,
                 op_id: None,
                 transaction: None,
+                ttl_change: None,
             };
             set.apply(sibling, &CausalContext::new(), &VersionVector::new());
         }

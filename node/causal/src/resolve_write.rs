@@ -89,6 +89,7 @@ impl SiblingSet {
             | Content::TombstoneWithReset(_)
             | Content::Fields(_)
             | Content::Members(_)
+            | Content::TtlChange(_)
             | Content::Map(_)
             | Content::Clear(_)
             | Content::Nothing => Ok(requested
@@ -100,15 +101,8 @@ impl SiblingSet {
     /// Returns a context that covers the siblings an increment can build on: all except non-integer
     /// values.
     pub fn numeric_context(&self) -> CausalContext {
-        let mut context = CausalContext::new();
-        for sibling in self
-            .siblings()
-            .iter()
-            .filter(|sibling| !is_non_integer(sibling))
-        {
-            context.insert(sibling.dot);
-        }
-        context
+        let siblings = self.siblings().iter();
+        Sibling::context_of(siblings.filter(|sibling| !is_non_integer(sibling)))
     }
 
     /// Returns the expiry time of the content that `resolve_write` produces, where `given` is the
@@ -142,8 +136,15 @@ impl SiblingSet {
     /// Returns the counter siblings that would outlive their key, because one zone incremented the
     /// counter while another set an expiry. Each item is the key's expiry time and the sibling's
     /// dot.
+    ///
+    /// A counter that has taken over a TTL change is always due, because other zones may lack the change.
     pub fn overdue_counters(&self) -> Vec<(u64, Dot)> {
-        if self.siblings().len() < 2 {
+        let has_change = |one: &&Sibling| one.ttl_change.is_some() && one.content.is_counter();
+        let changed = self.siblings().iter().filter(has_change);
+
+        if changed.clone().next().is_some() {
+            changed.map(|counter| (1, counter.dot)).collect()
+        } else if self.siblings().len() < 2 {
             // A sibling that has seen an expiry already carries it.
             Vec::new()
         } else if expiry::has_lifetimes(self.siblings()) {

@@ -7,7 +7,8 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Clear, CounterState, Dot, Hlc, Map, MapChange, MemberChange, MemberOp, NEVER_MS, OpId,
+    CausalContext, Clear, CounterState, Dot, Hlc, Map, MapChange, MemberChange, MemberOp, NEVER_MS,
+    OpId, TtlChange, TtlTargets,
 };
 
 /// The content of a write, as requested by a client, replicated to other zones or stored in a
@@ -49,6 +50,8 @@ pub enum Content {
     Clear(Box<Clear>),
     /// A request to change a set, a sorted set or a list. Never stored as a sibling.
     Members(Box<MemberChange>),
+    /// A replicated write that changes the TTL of existing versions. Never stored as a sibling.
+    TtlChange(Box<TtlTargets>),
 }
 
 impl Content {
@@ -67,6 +70,7 @@ impl Content {
             | Self::SetExpiry
             | Self::Fields(_)
             | Self::Members(_)
+            | Self::TtlChange(_)
             | Self::Clear(_)
             | Self::Nothing => None,
         }
@@ -97,6 +101,20 @@ impl Content {
         } else {
             None
         }
+    }
+
+    /// Returns the affected versions, if the content is a replicated TTL change.
+    pub fn ttl_targets(&self) -> Option<&TtlTargets> {
+        if let Self::TtlChange(targets) = self {
+            Some(targets)
+        } else {
+            None
+        }
+    }
+
+    /// Returns whether the content is a counter, which may have expired.
+    pub(crate) const fn is_counter(&self) -> bool {
+        matches!(self, Self::Counter(_) | Self::CounterExpired(_))
     }
 
     /// Returns whether the write increments a counter or a map field, or changes members, and could
@@ -137,6 +155,7 @@ impl Content {
             Self::Map(_) => 11,
             Self::Clear(_) => 12,
             Self::Members(_) => 13,
+            Self::TtlChange(_) => 14,
         }
     }
 
@@ -164,6 +183,7 @@ impl Content {
             | Self::SetExpiry
             | Self::Fields(_)
             | Self::Members(_)
+            | Self::TtlChange(_)
             | Self::Map(_)
             | Self::Clear(_)
             | Self::Nothing => None,
@@ -213,7 +233,7 @@ impl Content {
 
     /// Returns whether a sibling in a set may have this content.
     pub(crate) const fn is_allowed_in_set(&self) -> bool {
-        !self.is_update() && !matches!(self, Self::Nothing)
+        !self.is_update() && !matches!(self, Self::Nothing | Self::TtlChange(_))
     }
 
     /// Returns the approximate number of bytes that the content adds to a key.
@@ -224,6 +244,7 @@ impl Content {
         fields
             + ops.map(MemberOp::size_bytes).sum::<usize>()
             + self.counter_state().map_or(0, CounterState::size_bytes)
+            + self.ttl_targets().map_or(0, TtlTargets::size_bytes)
             + self.value().map_or(0, Bytes::len)
     }
 
@@ -254,6 +275,7 @@ impl Content {
             | Self::SetExpiry
             | Self::Fields(_)
             | Self::Members(_)
+            | Self::TtlChange(_)
             | Self::Map(_)
             | Self::Clear(_)
             | Self::Nothing => self,
@@ -275,6 +297,7 @@ impl Content {
             | Self::SetExpiry
             | Self::Fields(_)
             | Self::Members(_)
+            | Self::TtlChange(_)
             | Self::Clear(_)
             | Self::Nothing => self,
         }
@@ -310,6 +333,7 @@ impl Ord for Content {
                     |clear: &Clear| (clear.before_ms, clear.covered.iter().collect::<Vec<_>>());
                 self.clear().map(parts).cmp(&other.clear().map(parts))
             })
+            .then_with(|| self.ttl_targets().cmp(&other.ttl_targets()))
             // These requests are never stored, so any order that agrees with equality will do.
             .then_with(|| {
                 let text = |change: &MemberChange| format!("{change:?}");
@@ -330,13 +354,16 @@ pub struct TransactionTag {
 
 /// One write of a key that no later write has seen.
 ///
-/// The write's dot determines all other fields, except that the [`Content`] changes to its expired
-/// form when an expiry is committed to the Raft log. Siblings are ordered by dot first. When two
-/// copies with the same dot are merged, the greater one is kept.
+/// The write's dot determines all other fields, except that its TTL can be changed, and that the
+/// [`Content`] changes to its expired form when an expiry is committed to the Raft log. Siblings are
+/// ordered by dot first. When two copies with the same dot are merged, the greater one is kept: the one
+/// with the later TTL change, or else the expired one.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Sibling {
     /// The write's unique id.
     pub dot: Dot,
+    /// The last change of the TTL since the write, if any.
+    pub ttl_change: Option<Box<TtlChange>>,
     /// The content that was written.
     pub content: Content,
     /// The time of the write, according to the clock of the zone that accepted it.
@@ -352,6 +379,21 @@ pub struct Sibling {
 }
 
 impl Sibling {
+    /// Returns the writes that a reader of this sibling has seen: the sibling, and its last TTL change.
+    pub fn dots(&self) -> impl Iterator<Item = Dot> {
+        let change = self.ttl_change.as_ref().map(|change| change.dot);
+        std::iter::once(self.dot).chain(change)
+    }
+
+    /// Returns the context that covers exactly `siblings` and their TTL changes.
+    pub fn context_of<'a>(siblings: impl IntoIterator<Item = &'a Self>) -> CausalContext {
+        let mut context = CausalContext::new();
+        for dot in siblings.into_iter().flat_map(Self::dots) {
+            context.insert(dot);
+        }
+        context
+    }
+
     /// Returns whether the sibling is a value, a map or an unexpired counter.
     pub const fn is_live(&self) -> bool {
         self.content.is_live()

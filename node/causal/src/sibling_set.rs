@@ -14,7 +14,8 @@ use std::mem;
 use bytes::Bytes;
 
 use crate::codec::serde_by_bytes;
-use crate::{CausalContext, Content, Dot, Sibling, VersionVector};
+use crate::ttl_change::PassedChange;
+use crate::{CausalContext, Content, Dot, Sibling, TtlChange, TtlTargets, VersionVector};
 
 /// The concurrent versions of one key: those that no later write has seen.
 ///
@@ -109,16 +110,75 @@ impl SiblingSet {
     /// all zones store identical bytes once replication is complete.
     pub fn apply(&mut self, sibling: Sibling, replaced: &CausalContext, received: &VersionVector) {
         let dot = sibling.dot;
-        self.siblings
-            .retain(|other| other.dot == dot || !replaced.covers(other.dot));
-        if !self.context.covers(dot) && sibling.content != Content::Nothing {
-            let index = self.siblings.partition_point(|other| other.dot < dot);
-            self.siblings.insert(index, sibling);
+        if let Some(targets) = sibling.content.ttl_targets() {
+            let change = TtlChange {
+                changed_at: sibling.written_at,
+                dot,
+                expires_at_ms: sibling.expires_at_ms,
+            };
+            self.change_ttl(targets, change, replaced, received);
+        } else {
+            self.replace(sibling, replaced);
         }
+
         self.context.join(replaced);
         self.context.insert(dot);
         self.context.fold(received);
         self.assert_valid();
+    }
+
+    fn replace(&mut self, sibling: Sibling, replaced: &CausalContext) {
+        let (dot, mut passed) = (sibling.dot, Vec::new());
+        self.siblings.retain(|other| {
+            let is_kept = other.dot == dot || !replaced.covers(other.dot);
+            passed.extend(PassedChange::of(other, |seen| {
+                !is_kept && !replaced.covers(seen)
+            }));
+            is_kept
+        });
+
+        if !self.context.covers(dot) && sibling.content != Content::Nothing {
+            let index = self.siblings.partition_point(|other| other.dot < dot);
+            self.siblings.insert(index, sibling);
+        }
+        self.pass_to_counters(passed);
+    }
+
+    /// Applies `change` to those of `targets` that have not been replaced. A target that has not arrived
+    /// yet is added, in place of the writes that it replaced.
+    fn change_ttl(
+        &mut self,
+        targets: &TtlTargets,
+        change: TtlChange,
+        replaced: &CausalContext,
+        received: &VersionVector,
+    ) {
+        let is_target = |dot| targets.versions.iter().any(|version| version.dot == dot);
+        self.siblings
+            .retain(|other| is_target(other.dot) || !replaced.covers(other.dot));
+
+        for version in targets.with_change(change) {
+            let passed = PassedChange::of(&version, |dot| !self.context.covers(dot));
+            let is_seen = self.context.covers(version.dot) || received.covers(version.dot);
+            let index = self.siblings.partition_point(|own| own.dot < version.dot);
+
+            match self
+                .siblings
+                .get_mut(index)
+                .filter(|own| own.dot == version.dot)
+            {
+                Some(own) if own.ttl_change < version.ttl_change => *own = version,
+                Some(_) => {}
+                None if is_seen => self.pass_to_counters(passed),
+                None => self.siblings.insert(index, version),
+            }
+        }
+    }
+
+    fn pass_to_counters(&mut self, changes: impl IntoIterator<Item = PassedChange>) {
+        for change in changes {
+            change.apply(&mut self.siblings);
+        }
     }
 
     /// Merges another replica's set for the same key. The operation is commutative, associative and
@@ -161,6 +221,16 @@ impl SiblingSet {
         let unseen_here = |dot| !ours_context.covers(dot) && !ours_seen.covers(dot);
         let unseen_there = |dot| !other.context.covers(dot) && !theirs_seen.covers(dot);
 
+        let from_ours = self
+            .siblings
+            .iter()
+            .map(|own| PassedChange::of(own, unseen_there));
+        let from_theirs = other
+            .siblings
+            .iter()
+            .map(|one| PassedChange::of(one, unseen_here));
+        let passed: Vec<PassedChange> = from_ours.chain(from_theirs).flatten().collect();
+
         let mut ours = mem::take(&mut self.siblings).into_iter().peekable();
         let mut theirs = other.siblings.iter().peekable();
         let mut joined = Vec::with_capacity(ours.len().max(theirs.len()));
@@ -173,6 +243,8 @@ impl SiblingSet {
             joined.extend(next);
         }
         self.siblings = joined;
+        self.pass_to_counters(passed);
+
         self.context.join(&other.context);
         self.context.fold(ours_seen);
         self.context.fold(theirs_seen);

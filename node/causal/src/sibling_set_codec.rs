@@ -10,6 +10,7 @@ use bytes::Bytes;
 use crate::codec::{CanonicalReader, DecodeError, put_len, put_varint};
 use crate::{
     CausalContext, Content, CounterState, Dot, Hlc, Map, OpId, Sibling, SiblingSet, TransactionTag,
+    TtlChange,
 };
 
 const TOMBSTONE: u8 = 1 << 0;
@@ -24,7 +25,8 @@ const COUNTER: u8 = 1 << 5;
 /// Flag: the sibling is a map, and its fields are encoded in place of a value. This occurs when
 /// nodes exchange read results.
 const MAP: u8 = 1 << 6;
-const FLAGS: u8 = TOMBSTONE | EXPIRES | OPERATION | TRANSACTION | COUNTER_STATE | COUNTER | MAP;
+/// Flag: the sibling's TTL was changed. The change follows the transaction tag.
+const TTL_CHANGE: u8 = 1 << 7;
 
 /// Minimum encoded size of a sibling: the index of its writer id, sequence number, flags and
 /// timestamp.
@@ -86,6 +88,9 @@ fn put_sibling(out: &mut Vec<u8>, context: &CausalContext, sibling: &Sibling) {
         out.extend_from_slice(&transaction.id.to_be_bytes());
         put_varint(out, u64::from(transaction.parts));
     }
+    if let Some(change) = &sibling.ttl_change {
+        change.encode(out);
+    }
     if let Some(map) = sibling.content.map() {
         map.encode(out);
     } else if let Some(clear) = sibling.content.clear() {
@@ -110,13 +115,8 @@ fn flags(sibling: &Sibling) -> u8 {
             matches!(sibling.content, Content::Map(_) | Content::Clear(_)),
             MAP,
         )
-        | flag(
-            matches!(
-                sibling.content,
-                Content::Counter(_) | Content::CounterExpired(_)
-            ),
-            COUNTER,
-        )
+        | flag(sibling.content.is_counter(), COUNTER)
+        | flag(sibling.ttl_change.is_some(), TTL_CHANGE)
 }
 
 fn read_sibling(
@@ -137,9 +137,6 @@ fn read_sibling(
         ));
     }
     let flags = reader.byte()?;
-    if flags & !FLAGS != 0 {
-        return Err(DecodeError::Malformed("unknown sibling flags"));
-    }
     let has = |bit: u8| flags & bit != 0;
     Ok(Sibling {
         dot: Dot::new(incarnation, counter),
@@ -148,6 +145,9 @@ fn read_sibling(
         op_id: has(OPERATION).then(|| read_op_id(reader)).transpose()?,
         transaction: has(TRANSACTION)
             .then(|| read_transaction(reader))
+            .transpose()?,
+        ttl_change: has(TTL_CHANGE)
+            .then(|| TtlChange::read(reader).map(Box::new))
             .transpose()?,
         content: read_content(reader, flags)?,
     })

@@ -104,13 +104,9 @@ impl<'a> GroupedVersion<'a> {
             .max_by_key(|sibling| (sibling.written_at, sibling.dot))
     }
 
-    /// Returns a context that covers exactly this version's dots.
+    /// Returns a context that covers exactly this version's siblings and their TTL changes.
     pub fn context(&self) -> CausalContext {
-        let mut context = CausalContext::new();
-        for dot in self.dots() {
-            context.insert(dot);
-        }
-        context
+        Sibling::context_of(self.siblings.iter().copied())
     }
 
     /// Returns the timestamp and write id of the newest of this version's siblings that was written

@@ -285,6 +285,8 @@ pub struct InjectedBugs {
     pub reapply_lost_ops: BugSwitch,
     /// A counter TTL set in one zone does not apply to increments from other zones.
     pub counter_ttl_stays_local: BugSwitch,
+    /// Changing the TTL of a plain value writes that value again.
+    pub ttl_change_rewrites: BugSwitch,
     /// A key's record reaches the disk before the separately stored large value that it references.
     /// The simulator's disks implement this bug.
     pub record_before_value: BugSwitch,

@@ -391,6 +391,7 @@ mod tests {
                 expires_at_ms: None,
                 op_id: None,
                 transaction: None,
+                ttl_change: None,
             };
             let mut set = SiblingSet::new();
             set.apply(sibling, &CausalContext::new(), &VersionVector::new());

@@ -111,6 +111,7 @@ mod tests {
             expires_at_ms,
             op_id: None,
             transaction: None,
+            ttl_change: None,
         };
         let mut set = SiblingSet::default();
         set.apply(sibling, &CausalContext::new(), &VersionVector::new());

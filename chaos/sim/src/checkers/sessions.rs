@@ -395,6 +395,7 @@ mod tests {
                 expires_at_ms: None,
                 op_id: None,
                 transaction: None,
+                ttl_change: None,
             };
             set.apply(sibling, &CausalContext::new(), &VersionVector::new());
         }

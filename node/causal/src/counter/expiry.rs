@@ -83,8 +83,12 @@ fn is_persistent_integer(sibling: &Sibling) -> bool {
 }
 
 /// Returns the expiry times recorded in `sibling` itself, ignoring the key's other siblings.
-fn own_expiries(sibling: &Sibling) -> ExpiryByActor {
-    let written_ms = sibling.written_at.wall_ms();
+pub(crate) fn own_expiries(sibling: &Sibling) -> ExpiryByActor {
+    let change = sibling.ttl_change.as_deref();
+    let (dot, written_at) = change.map_or((sibling.dot, sibling.written_at), |change| {
+        (change.dot, change.changed_at)
+    });
+    let written_ms = written_at.wall_ms();
     if is_persistent_integer(sibling) {
         return ExpiryByActor::persisted_at(written_ms);
     }
@@ -92,7 +96,10 @@ fn own_expiries(sibling: &Sibling) -> ExpiryByActor {
         Content::Counter(counter) | Content::CounterExpired(counter)
             if counter.lifetime.is_known() =>
         {
-            counter.lifetime.expiries.clone()
+            let passed_ms = change.map(|change| change.expires_at_ms.unwrap_or(NEVER_MS));
+            let mut expiries = ExpiryByActor::from_write(dot, written_ms, passed_ms);
+            expiries.join(&counter.lifetime.expiries);
+            expiries
         }
         Content::Value(_)
         | Content::Tombstone
@@ -105,11 +112,10 @@ fn own_expiries(sibling: &Sibling) -> ExpiryByActor {
         | Content::SetExpiry
         | Content::Fields(_)
         | Content::Members(_)
+        | Content::TtlChange(_)
         | Content::Map(_)
         | Content::Clear(_)
-        | Content::Nothing => {
-            ExpiryByActor::from_write(sibling.dot, written_ms, sibling.expires_at_ms)
-        }
+        | Content::Nothing => ExpiryByActor::from_write(dot, written_ms, sibling.expires_at_ms),
     }
 }
 
@@ -127,6 +133,7 @@ fn reset_record(sibling: &Sibling) -> Option<&CounterState> {
         | Content::SetExpiry
         | Content::Fields(_)
         | Content::Members(_)
+        | Content::TtlChange(_)
         | Content::Map(_)
         | Content::Clear(_)
         | Content::Nothing => None,
@@ -200,6 +207,7 @@ pub(crate) fn live_expiries<'a>(
             | Content::SetExpiry
             | Content::Fields(_)
             | Content::Members(_)
+            | Content::TtlChange(_)
             | Content::Map(_)
             | Content::Clear(_)
             | Content::Nothing => own_expiries(sibling),
@@ -263,6 +271,7 @@ impl SiblingSet {
             | Content::SetExpiry
             | Content::Fields(_)
             | Content::Members(_)
+            | Content::TtlChange(_)
             | Content::Map(_)
             | Content::Clear(_)
             | Content::Nothing) => (other, write.expires_at_ms),
@@ -289,10 +298,11 @@ impl SiblingSet {
         let counters = self.siblings().iter();
         let counters = counters.filter(|sibling| dots.contains(&sibling.dot));
         let written_at = counters.clone().map(|sibling| sibling.written_at).max()?;
-        let (mut expiries, mut replaced) = (ExpiryByActor::default(), CausalContext::new());
+        let replaced = Sibling::context_of(counters.clone());
+        let mut expiries = ExpiryByActor::default();
         for counter in counters.clone() {
+            expiries.join(&own_expiries(counter));
             expiries.join(&effective_expiries(counter, self.siblings()));
-            replaced.insert(counter.dot);
         }
         let mut state = CounterState::from_siblings(counters.clone());
         let began_ms = counters.map(start_time_ms).min()?;
@@ -337,6 +347,7 @@ fn lifetime_after_write<'a>(
         | Content::SetExpiry
         | Content::Fields(_)
         | Content::Members(_)
+        | Content::TtlChange(_)
         | Content::Map(_)
         | Content::Clear(_)
         | Content::Nothing => {

@@ -133,6 +133,7 @@ impl CounterState {
                 | Content::SetExpiry
                 | Content::Fields(_)
                 | Content::Members(_)
+                | Content::TtlChange(_)
                 | Content::Map(_)
                 | Content::Clear(_)
                 | Content::Nothing => joined.join_sibling(sibling, latest_expiry_ms),
@@ -170,6 +171,7 @@ impl CounterState {
             | Content::SetExpiry
             | Content::Fields(_)
             | Content::Members(_)
+            | Content::TtlChange(_)
             | Content::Map(_)
             | Content::Clear(_)
             | Content::Nothing => {}

@@ -73,7 +73,7 @@ impl SiblingSet {
             .find_map(|sibling| sibling.content.map())
     }
 
-    /// Returns whether `context` covers every sibling and, if one of them is a map, every write to
+    /// Returns whether `context` covers every sibling with its TTL change and, if one of them is a map, every write to
     /// that map's fields and expiry.
     pub fn is_covered_by(&self, context: &CausalContext) -> bool {
         let covers_map = self
@@ -83,7 +83,8 @@ impl SiblingSet {
             && self
                 .siblings()
                 .iter()
-                .all(|sibling| context.covers(sibling.dot))
+                .flat_map(Sibling::dots)
+                .all(|dot| context.covers(dot))
     }
 
     /// Returns the set with its causal context extended to cover every write to the fields and
@@ -127,6 +128,7 @@ impl SiblingSet {
                 expires_at_ms,
                 op_id: None,
                 transaction: None,
+                ttl_change: None,
             });
         }
         siblings.sort_unstable_by_key(|sibling| sibling.dot);

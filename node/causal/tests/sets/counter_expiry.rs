@@ -135,6 +135,7 @@ impl ExpirySimulation {
             expires_at_ms,
             op_id: None,
             transaction: None,
+            ttl_change: None,
         };
         local.received.advance(dot.incarnation, dot.counter);
         local.set.apply(sibling.clone(), &replaced, &local.received);

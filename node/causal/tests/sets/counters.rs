@@ -96,6 +96,7 @@ impl CounterSimulation {
             expires_at_ms: None,
             op_id: None,
             transaction: None,
+            ttl_change: None,
         };
         let seen = local.seen.clone();
         local.set.apply(sibling.clone(), &replaced, &local.received);

@@ -42,6 +42,7 @@ pub(crate) fn sibling(dot: Dot) -> Sibling {
             id: u128::from(n),
             parts: 3,
         }),
+        ttl_change: None,
     }
 }
 

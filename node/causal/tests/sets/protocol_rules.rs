@@ -30,6 +30,7 @@ fn value(dot: Dot, text: &'static str) -> Sibling {
         expires_at_ms: None,
         op_id: None,
         transaction: None,
+        ttl_change: None,
     }
 }
 

@@ -347,6 +347,7 @@ impl ReplicationSimulation {
             expires_at_ms: None,
             op_id,
             transaction: None,
+            ttl_change: None,
         };
         let effect = ReplicatedWrite {
             key,

@@ -214,8 +214,11 @@ impl FeatureLevel {
     /// A relayed message says whether its sender is short of disk space.
     pub const RELAYED_SPACE: Self = Self(12);
 
+    /// The TTL of a plain value is changed in place, instead of by a new write of the value.
+    pub const TTL_CHANGES: Self = Self(13);
+
     /// The newest level that this release supports.
-    pub const NEWEST: Self = Self::CATALOG_SECTIONS;
+    pub const NEWEST: Self = Self::TTL_CHANGES;
 
     /// Returns the level if this release supports it, or an error if the data was written by a
     /// newer release.

@@ -206,6 +206,7 @@ mod tests {
             op_id: None,
             transaction: None,
             content: Content::Value(value(fill)),
+            ttl_change: None,
         };
         let mut set = SiblingSet::new();
         for (counter, fill) in [(1, 3), (2, 4)] {

@@ -113,6 +113,7 @@ pub fn read_page(
     }
     let window = ChangeWindow {
         place: group.into(),
+        incarnation: meta.incarnation,
         policy: meta.conflict_policy,
         selection,
         limits,
@@ -133,6 +134,8 @@ pub fn read_page(
 /// Collects the changes in a range of change numbers for one page.
 struct ChangeWindow<'q> {
     place: ShardPrefix,
+    /// The incarnation of the shard's own writes.
+    incarnation: Incarnation,
     policy: ConflictPolicy,
     selection: &'q WatchSelection,
     limits: WatchPageLimits,
@@ -222,6 +225,12 @@ impl ChangeWindow<'_> {
         read: &dyn Read,
         change: WatchedChange,
     ) -> Result<Option<WatchedChange>, Error> {
+        if let Some(targets) = change.content.ttl_targets() {
+            let content = Content::Value(targets.value.clone());
+            let is_visible = self.has_changed_ttl(read, &change)?;
+            return Ok(is_visible.then_some(WatchedChange { content, ..change }));
+        }
+
         let has_content = change.content != Content::Nothing;
         if !self.policy.is_lww() || Subkey::parse(&change.key).is_some() {
             return Ok(Some(change).filter(|_| has_content));
@@ -245,6 +254,22 @@ impl ChangeWindow<'_> {
             transaction: newest.transaction,
             ..change
         }))
+    }
+
+    /// Returns whether a TTL change has had an effect that watchers must see. One from another zone has
+    /// none if its versions were already replaced here, and its event would then restore an old value.
+    fn has_changed_ttl(&self, read: &dyn Read, change: &WatchedChange) -> Result<bool, Error> {
+        if change.dot.incarnation == self.incarnation {
+            return Ok(true);
+        }
+
+        let set = versions::load(read, self.place, &change.key)?;
+        let visible = self.policy.without_losers(&set);
+        let mut values = visible
+            .siblings()
+            .iter()
+            .filter(|one| one.content.value().is_some());
+        Ok(values.any(|sibling| sibling.dots().any(|dot| dot == change.dot)))
     }
 
     /// Adds the expirations that lie within the window.

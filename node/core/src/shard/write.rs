@@ -5,8 +5,8 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 use meridian_causal::{
-    CausalContext, Content, Dot, ReplaceMode, Sibling, SiblingSet, UpdateError, parse_integer,
-    put_context,
+    CausalContext, Content, Dot, ReplaceMode, Sibling, SiblingSet, TtlWrite, UpdateError,
+    parse_integer, put_context,
 };
 
 use super::applier::{Applier, LoadedKey};
@@ -14,6 +14,7 @@ use super::records::damaged_values::needs_value;
 use super::records::versions;
 use super::write_size::WriteSize;
 use crate::api::write::{Effect, KeyLimitExceeded, WriteIntent};
+use crate::catalog::feature_level::FeatureLevel;
 use crate::error::Error;
 use crate::limits::MEMBER_RESULTS_BYTES_MAX;
 use crate::log::command::{WriteOp, WriteOutcome};
@@ -175,6 +176,18 @@ impl Applier<'_, '_, '_> {
         replaced: CausalContext,
         expires_at_ms: Option<u64>,
     ) -> Effect {
+        if let Some(change) = self.plan_ttl_change(set, requested, &replaced) {
+            return Effect {
+                key: key.clone(),
+                content: change.content,
+                replaced: change.replaced,
+                written_at: change.written_at,
+                expires_at_ms,
+                op_id: None,
+                transaction: None,
+            };
+        }
+
         let mut siblings = Cow::Borrowed(set);
         if self.injected_bugs.counters_use_maximum.is_on() {
             keep_newest(siblings.to_mut());
@@ -210,6 +223,20 @@ impl Applier<'_, '_, '_> {
             op_id: None,
             transaction: None,
         }
+    }
+
+    /// Returns the write that changes the TTL of the versions in `seen`, if that is what is `requested`
+    /// and they are plain values.
+    fn plan_ttl_change(
+        &self,
+        set: &SiblingSet,
+        requested: &Content,
+        seen: &CausalContext,
+    ) -> Option<TtlWrite> {
+        let is_in_place = matches!(requested, Content::SetExpiry)
+            && self.meta.feature_level >= FeatureLevel::TTL_CHANGES
+            && !self.injected_bugs.ttl_change_rewrites.is_on();
+        is_in_place.then(|| set.plan_ttl_change(seen, self.header.hlc))?
     }
 
     /// Returns the causal context of the versions that a write replaces among the visible siblings
@@ -390,6 +417,7 @@ fn to_sibling(dot: Dot, effect: &Effect) -> Sibling {
         expires_at_ms: effect.expires_at_ms,
         op_id: effect.op_id,
         transaction: effect.transaction,
+        ttl_change: None,
     }
 }
 

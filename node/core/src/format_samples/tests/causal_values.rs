@@ -52,6 +52,7 @@ pub(super) const fn plain_sibling(dot: Dot, content: Content) -> Sibling {
         expires_at_ms: None,
         op_id: None,
         transaction: None,
+        ttl_change: None,
     }
 }
 

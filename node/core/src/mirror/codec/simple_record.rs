@@ -84,6 +84,7 @@ impl SimpleRecord {
             expires_at_ms: self.expires_at_ms,
             op_id: self.op_id,
             transaction: self.transaction,
+            ttl_change: None,
         };
         let mut set = SiblingSet::new();
         set.apply(sibling, &CausalContext::from_vector(others), &seen);

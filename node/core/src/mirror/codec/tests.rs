@@ -24,6 +24,7 @@ fn sibling(counter: u64, value: &[u8]) -> Sibling {
         expires_at_ms: None,
         op_id: None,
         transaction: None,
+        ttl_change: None,
     }
 }
 
@@ -94,6 +95,7 @@ fn any_sibling() -> impl Strategy<Value = Sibling> {
                     expires_at_ms,
                     op_id: op_id.map(|(id, stamp_ms)| OpId { stamp_ms, id }),
                     transaction: transaction.map(|(id, parts)| TransactionTag { id, parts }),
+                    ttl_change: None,
                 }
             },
         )

@@ -49,6 +49,7 @@ fn record(index: u64, live: bool) -> Bytes {
         expires_at_ms: None,
         op_id: None,
         transaction: None,
+        ttl_change: None,
     };
     let mut set = SiblingSet::new();
     set.apply(sibling, &CausalContext::new(), &VersionVector::new());

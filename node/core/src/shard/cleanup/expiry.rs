@@ -208,7 +208,13 @@ impl Applier<'_, '_, '_> {
     ) -> Result<(), Error> {
         let due: Vec<(Dot, Option<OpId>)> = due_siblings(&state.set, now_ms)
             .filter(|sibling| dots.contains(&sibling.dot))
-            .map(|sibling| (sibling.dot, sibling.op_id))
+            // A changed expiry time does not belong to the operation that wrote the value.
+            .map(|sibling| {
+                (
+                    sibling.dot,
+                    sibling.op_id.filter(|_| sibling.ttl_change.is_none()),
+                )
+            })
             .collect();
         if due.is_empty() {
             let mut overdue = overdue_counter_dots(&state.set, now_ms);

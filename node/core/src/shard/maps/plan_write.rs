@@ -9,7 +9,8 @@
 use az::SaturatingAs;
 use bytes::Bytes;
 use meridian_causal::{
-    CausalContext, Content, FieldChange, GroupedVersion, MapChange, SiblingSet, UpdateError,
+    CausalContext, Content, FieldChange, GroupedVersion, MapChange, Sibling, SiblingSet,
+    UpdateError,
 };
 
 use crate::api::field_selection::FieldSelection;
@@ -249,9 +250,5 @@ fn new_value_bytes(
 /// Returns a causal context that covers exactly the siblings of `set`, and therefore none of the
 /// key's map fields.
 fn sibling_context(set: &SiblingSet) -> CausalContext {
-    let mut context = CausalContext::new();
-    for sibling in set.siblings() {
-        context.insert(sibling.dot);
-    }
-    context
+    Sibling::context_of(set.siblings())
 }

@@ -19,7 +19,7 @@ use std::ops::ControlFlow;
 
 use az::SaturatingAs;
 use bytes::Bytes;
-use meridian_causal::{OpId, SiblingSet, VersionVector};
+use meridian_causal::{OpId, Sibling, SiblingSet, VersionVector};
 use meridian_storage::Read;
 
 use crate::catalog::shard_split::KeyFilter;
@@ -350,7 +350,7 @@ pub(super) fn key_hash(
 
 fn tombstones_hash(key: &[u8], set: &SiblingSet) -> u128 {
     keyed_hash(TOMBSTONES_HASH_KEY, key, |hasher| {
-        for dot in versions::dots(set) {
+        for dot in set.siblings().iter().flat_map(Sibling::dots) {
             hasher
                 .update(&dot.incarnation.raw().to_be_bytes())
                 .update(&dot.counter.to_be_bytes());

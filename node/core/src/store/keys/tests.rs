@@ -104,6 +104,7 @@ fn single_sibling_set(dot: Dot, value: Bytes) -> SiblingSet {
         expires_at_ms: None,
         op_id: None,
         transaction: None,
+        ttl_change: None,
     };
     set.apply(sibling, &CausalContext::new(), &VersionVector::new());
     set
