@@ -294,6 +294,22 @@ impl Error {
         self
     }
 
+    /// Corrects the error of a write whose op id the caller has supplied, and that may therefore be a retry.
+    /// A rejection that describes only the attempt leaves the outcome unknown.
+    pub(crate) fn for_possible_retry(mut self) -> Self {
+        let reason = self.reason();
+        if self.0.effect == Effect::None
+            && (reason == reason::UNREACHABLE
+                || meridian_proto::retry::describes_only_attempt(reason))
+        {
+            self.0.message.push_str(
+                "; this attempt had no effect, but an earlier one with its op id may have",
+            );
+            self.0.effect = Effect::Unknown;
+        }
+        self
+    }
+
     /// Records that the operation took effect, so that it must not be retried.
     pub(crate) fn into_applied(mut self) -> Self {
         self.0.effect = Effect::Applied;

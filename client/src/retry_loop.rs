@@ -50,6 +50,8 @@ pub(crate) struct RetryLoop<'a> {
     rotation: usize,
     attempts: u32,
     failures: FailedAttempts,
+    /// Whether the caller has supplied the op id, with which it may have sent the operation before.
+    may_be_retry: bool,
     /// The `CORRUPTION` error from the client's zone, if the read is being retried in another zone
     /// because of it. It is reported if the retry fails too.
     corruption_error: Option<Error>,
@@ -59,10 +61,11 @@ impl<'a> RetryLoop<'a> {
     pub(crate) fn new(
         inner: &'a Arc<SharedClientState>,
         keyspace: &'a Arc<str>,
-        operation: Operation,
+        mut operation: Operation,
         scope: RoutingScope,
     ) -> Self {
         Self {
+            may_be_retry: op_id_mut(&mut operation).is_some_and(|op_id| op_id.is_some()),
             inner,
             keyspace,
             operation,
@@ -338,6 +341,11 @@ impl<'a> RetryLoop<'a> {
         let error = self
             .corruption_error
             .unwrap_or_else(|| self.failures.finish(error));
+        let error = if self.may_be_retry {
+            error.for_possible_retry()
+        } else {
+            error
+        };
         let error = error.with_op_id(op_id);
 
         // A load balancer may have chosen the zone, and a retry must go to the same one.

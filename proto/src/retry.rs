@@ -15,6 +15,36 @@ const CONFLICT: &str = "CONFLICT";
 /// keyspace's zones. The shard is then probably electing a leader, and a retry will succeed soon.
 pub const MAJORITY_REACHABLE: &str = "majority_reachable";
 
+/// The reasons of rejections that may precede the lookup of the op id.
+const ATTEMPT_REASONS: [&str; 20] = [
+    "CERTIFICATE_REQUIRED",
+    "CORRUPTION",
+    "DEADLINE_EXCEEDED",
+    "DISK_LOST",
+    "DRAINING",
+    "KEYSPACE_MOVING",
+    "KEYSPACE_NOT_FOUND",
+    "LEVEL_UNSUPPORTED",
+    "LOGIN_FAILED",
+    "NODES_BEHIND",
+    "NOT_ADMITTED",
+    "NOT_HOME_ZONE",
+    "NOT_LEADER",
+    "NO_QUORUM",
+    "OVERLOADED",
+    "PERMISSION_DENIED",
+    "POP_NOT_ALLOWED",
+    "QUARANTINED",
+    "RATE_LIMITED",
+    "TLS_REQUIRED",
+];
+
+/// Returns whether a rejection with this reason describes only the attempt, so that an earlier attempt with the
+/// same op id may have been applied.
+pub fn describes_only_attempt(reason: &str) -> bool {
+    ATTEMPT_REASONS.contains(&reason)
+}
+
 /// Tracks whether any failed attempt of one operation was, or may have been, applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Attempts {

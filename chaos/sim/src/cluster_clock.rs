@@ -5,7 +5,7 @@ use meridian_core::Now;
 use meridian_core::config::InjectedBugs;
 use meridian_core::ids::NodeId;
 use meridian_core::time::clock_sample::ClockReport;
-use meridian_core::time::cluster_clock::{AgreedClock, ClusterClock};
+use meridian_core::time::cluster_clock::{AgreedClock, ClockBounds, ClusterClock};
 use meridian_core::time::op_id_clock::OpIdClock;
 
 use crate::hardware_clock::NodeClock;
@@ -27,6 +27,8 @@ pub struct SimClusterClock {
     cluster: ClusterClock,
     agreed: AgreedClock,
     stamps: OpIdClock,
+    /// The time that the server would have in its data directory.
+    stored_ms: Option<u64>,
     injected_bugs: InjectedBugs,
 }
 
@@ -45,6 +47,7 @@ impl SimClusterClock {
             cluster: ClusterClock::new(node, nodes),
             agreed: AgreedClock::default(),
             stamps: OpIdClock::default(),
+            stored_ms: None,
             injected_bugs,
         }
     }
@@ -60,6 +63,10 @@ impl SimClusterClock {
     pub fn reboot(&mut self, virtual_ns: u64) {
         self.hardware.reboot(virtual_ns);
         self.cluster = ClusterClock::new(self.node, self.node_count);
+        if let Some(stored_ms) = self.stored_ms {
+            self.cluster
+                .resume_from(self.hardware.now(virtual_ns).mono_ns, stored_ms);
+        }
         self.stamps = OpIdClock::default();
         self.refresh(virtual_ns);
     }
@@ -102,6 +109,12 @@ impl SimClusterClock {
         self.agreed.is_certain
     }
 
+    /// Returns the times on which the node can rely, unless a majority of the nodes agrees on the time.
+    pub fn bounds(&self, virtual_ns: u64) -> Option<ClockBounds> {
+        let bounds = self.cluster.bounds(self.hardware.now(virtual_ns).mono_ns);
+        (!self.is_certain()).then(|| bounds.unwrap_or_default())
+    }
+
     /// Returns the timestamp for an op id that is generated now.
     pub fn stamp_ms(&self, virtual_ns: u64) -> u64 {
         if self.injected_bugs.stamps_by_wall_clock.is_on() {
@@ -121,7 +134,9 @@ impl SimClusterClock {
     /// Recomputes the time that the cluster agrees on from the current readings of this node's and
     /// its peers' clocks.
     pub fn refresh(&mut self, virtual_ns: u64) {
-        self.agreed = self.cluster.update(self.hardware.now(virtual_ns));
+        let now = self.hardware.now(virtual_ns);
+        self.agreed = self.cluster.update(now);
+        self.stored_ms = self.cluster.time_to_store_ms(now.mono_ns);
     }
 
     /// Builds the clock message that this node sends to its peers.

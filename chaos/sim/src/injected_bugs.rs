@@ -207,6 +207,10 @@ pub enum InjectedBug {
     PushesShareNames,
     /// All zones add their increments of a score to one total.
     ScoresShareTotals,
+    /// A leader rejects a retried write without checking whether it has applied it.
+    RejectWithoutOpIdCheck,
+    /// A former leader reports that no time is left on any lease.
+    LeaseHandoverWithoutTime,
 }
 
 impl InjectedBug {
@@ -270,6 +274,8 @@ impl InjectedBug {
             Self::LosersByAge => &mut bugs.retain_losers_by_write_time,
             Self::LendForgotten => &mut bugs.regrant_lost_leases,
             Self::RedoForgotten => &mut bugs.reapply_lost_ops,
+            Self::RejectWithoutOpIdCheck => &mut bugs.reject_without_op_id_check,
+            Self::LeaseHandoverWithoutTime => &mut bugs.lease_handover_without_time,
             Self::EndsStayHere => &mut bugs.counter_ttl_stays_local,
             Self::HeedRetired => &mut bugs.accept_retired_zone,
             Self::RetireWithoutComparing => &mut bugs.retire_skips_anti_entropy,

@@ -522,7 +522,7 @@ impl SimNode {
             return NextCoreStep::Idle;
         }
         if !slot.in_turn {
-            slot.core.set_clock_agreed(self.clock.is_certain());
+            slot.core.set_clock_bounds(self.clock.bounds(virtual_ns));
             slot.core.set_op_id_stamp(self.clock.stamp_ms(virtual_ns));
             for input in slot.inbox.drain(..) {
                 slot.core.step(now, input, out);

@@ -217,6 +217,7 @@ mod tests {
             cut_end_ms: None,
             stale: false,
             hash_tags: false,
+            token_epoch: 0,
             zones_not_heard: Vec::new(),
             shards: vec![ShardManifest {
                 layers,

@@ -82,6 +82,9 @@ pub struct KeyspaceManifest {
     /// Whether the keyspace assigns keys to shards by their hash tags.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub hash_tags: bool,
+    /// The highest epoch of the keyspace's fencing tokens.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub token_epoch: u32,
     /// The time of the snapshot that was backed up, in Unix milliseconds. It is read before the
     /// snapshot is taken.
     pub cut_time_ms: u64,
@@ -196,6 +199,14 @@ impl ShardManifest {
     pub fn objects(&self) -> impl Iterator<Item = &ObjectRef> {
         self.layers.iter().flat_map(|layer| &layer.objects)
     }
+}
+
+#[expect(
+    clippy::trivially_copy_pass_by_ref,
+    reason = "serde passes a reference"
+)]
+const fn is_zero(number: &u32) -> bool {
+    *number == 0
 }
 
 impl KeyspaceManifest {
@@ -335,6 +346,7 @@ mod tests {
             cut_end_ms: None,
             stale: false,
             hash_tags: false,
+            token_epoch: 0,
             zones_not_heard: vec!["b".to_owned()],
             shards: vec![shard],
         };
@@ -358,6 +370,7 @@ mod tests {
                 cut_end_ms: None,
                 stale: false,
                 hash_tags,
+                token_epoch: 0,
                 zones_not_heard: Vec::new(),
                 shards: Vec::new(),
             };

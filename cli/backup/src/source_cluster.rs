@@ -150,6 +150,7 @@ mod tests {
             cut_end_ms: None,
             stale: false,
             hash_tags: false,
+            token_epoch: 0,
             zone: String::new(),
             zones_not_heard: Vec::new(),
             shards: shards.collect(),

@@ -287,6 +287,12 @@ pub struct InjectedBugs {
     pub counter_ttl_stays_local: BugSwitch,
     /// Changing the TTL of a plain value writes that value again.
     pub ttl_change_rewrites: BugSwitch,
+    /// A read that was released before its replica is erased runs on the erased state.
+    pub read_after_erase: BugSwitch,
+    /// A leader rejects a retried write without checking whether its op id was applied.
+    pub reject_without_op_id_check: BugSwitch,
+    /// A former leader reports that no time is left on any lease.
+    pub lease_handover_without_time: BugSwitch,
     /// A key's record reaches the disk before the separately stored large value that it references.
     /// The simulator's disks implement this bug.
     pub record_before_value: BugSwitch,

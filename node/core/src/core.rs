@@ -41,6 +41,7 @@ use crate::replication::work_share::WorkShare;
 use crate::replication::{InboundMessage, ReplicationContext, Replicator};
 use crate::store::record_cache::RecordCache;
 use crate::time::Now;
+use crate::time::cluster_clock::ClockBounds;
 use crate::time::cluster_clock::DriverClockState;
 use crate::tracker::RequestTracker;
 use crate::transactions::attempts::CoordinatedAttempts;
@@ -465,7 +466,7 @@ impl Core {
         let group = &mut replica.group;
         let mut context = ReplicationContext {
             now: self.node.now,
-            is_clock_certain: self.node.clock_state.is_certain,
+            is_clock_certain: self.node.clock_state.is_certain(),
             stamped: self.node.op_id_time(),
             tombstones_through: replica
                 .mirror_progress
@@ -512,10 +513,10 @@ impl Core {
         self.cancel_all_waiters();
     }
 
-    /// Sets whether a majority of nodes agrees on the wall clock time that is passed to this core.
-    /// The initial value is `true`. While it is `false`, no version expires on this core.
-    pub const fn set_clock_agreed(&mut self, is_agreed: bool) {
-        self.node.clock_state.is_certain = is_agreed;
+    /// Sets the bounds of the wall clock time while no majority of nodes agrees on it. `None`, the initial
+    /// value, means that the time that is passed to this core is the agreed one.
+    pub const fn set_clock_bounds(&mut self, bounds: Option<ClockBounds>) {
+        self.node.clock_state.unconfirmed = bounds;
     }
 
     /// Sets the sizes of the keyspaces that have a quota, by lineage. A core has only some of the shards, so

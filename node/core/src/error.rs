@@ -381,6 +381,27 @@ impl Error {
         }
     }
 
+    /// Returns whether the error comes from a node that could not consult the group's op ids. Its effect
+    /// then describes this attempt, and an earlier attempt of the operation may have been applied.
+    pub const fn describes_only_attempt(&self) -> bool {
+        matches!(
+            self,
+            Self::NotLeader { .. }
+                | Self::NoQuorum
+                | Self::DeadlineExceeded { .. }
+                | Self::Overloaded { .. }
+                | Self::NotAdmitted
+                | Self::Quarantined
+                | Self::DiskLost
+                | Self::Corruption { .. }
+                | Self::KeyspaceMoving
+                | Self::KeyspaceNotFound
+                | Self::NotHomeZone { .. }
+                | Self::NodesBehind { .. }
+                | Self::LevelUnsupported { .. }
+        )
+    }
+
     /// Returns whether the same request may succeed if it is sent again with the same op id.
     pub const fn is_retryable(&self) -> bool {
         match self {

@@ -357,6 +357,10 @@ pub const TOMBSTONE_CHECK_KEYS_MAX: usize = 128;
 /// conflict with a write, and rarely find a difference.
 pub const TOMBSTONE_CHECK_INTERVAL_MS: u64 = 5_000;
 
+/// Minimum time for which a tombstone is kept. A key without a record has therefore been absent for this
+/// long, which lets a transaction without locks validate that a key has stayed absent.
+pub const TOMBSTONE_RETENTION_MS_MIN: u64 = 2_000;
+
 /// Maximum number of tombstones that one operation drops.
 pub const TOMBSTONES_DROPPED_MAX: usize = 512;
 

@@ -342,7 +342,7 @@ impl NodeContext {
 
     /// Returns the wall clock time if a majority of nodes agrees on it.
     pub(crate) fn agreed_time_ms(&self) -> Option<u64> {
-        self.clock_state.is_certain.then_some(self.now.wall_ms)
+        self.clock_state.is_certain().then_some(self.now.wall_ms)
     }
 
     /// Returns the largest op id timestamp that this core's shards have applied, or below which
@@ -358,7 +358,7 @@ impl NodeContext {
         OpIdClockReading {
             now: self.now,
             stamp_ms: latest_ms.max(self.now.wall_ms),
-            is_certain: self.clock_state.is_certain,
+            is_certain: self.clock_state.is_certain(),
         }
     }
 }

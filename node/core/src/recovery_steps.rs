@@ -24,6 +24,11 @@ use crate::tracker::RoutedRequest;
 impl Core {
     /// Serves or forwards the recovery requests that have arrived since the last turn.
     pub(crate) fn serve_recovery_requests(&mut self) {
+        // A survey would miss the retained replicas that are still being installed.
+        if self.members.retained.is_installing() {
+            return;
+        }
+
         for (from, request) in std::mem::take(&mut self.recovery.requests) {
             if request.node != self.node.config.node {
                 self.forward_recovery_request(from, request);

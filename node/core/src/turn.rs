@@ -69,23 +69,28 @@ impl Core {
         turn
     }
 
-    fn build_batch(&mut self, mut work: WriteWorkspace<'_>) -> Result<Option<TurnBatch>, Error> {
-        let mut needs_sync = false;
-        self.members.erasing = !self.ranges_to_delete.is_empty();
+    /// Adds the writes that belong to no running group. Returns whether they must be synced.
+    fn write_outside_groups(&mut self, work: &mut WriteWorkspace<'_>) -> Result<bool, Error> {
+        let retained = &mut self.members.retained;
+        let mut needs_sync = retained.install_page(work, &mut self.tracker.out);
         for (from, to) in self.ranges_to_delete.drain(..) {
             work.delete_range(from, to);
         }
-        if let Some(bootstrap) = self
-            .members
-            .bootstrap
-            .as_mut()
-            .filter(|bootstrap| bootstrap.has_writes())
-        {
-            bootstrap.collect_writes(&mut work);
+
+        let bootstrap = self.members.bootstrap.as_mut();
+        if let Some(bootstrap) = bootstrap.filter(|bootstrap| bootstrap.has_writes()) {
+            bootstrap.collect_writes(work);
             needs_sync = true;
         }
-        needs_sync |= self.mirrors.write_pending(&self.node, &mut work)?;
-        needs_sync |= self.write_recovery_steps(&mut work)?;
+        needs_sync |= self.mirrors.write_pending(&self.node, work)?;
+        Ok(self.write_recovery_steps(work)? || needs_sync)
+    }
+
+    fn build_batch(&mut self, mut work: WriteWorkspace<'_>) -> Result<Option<TurnBatch>, Error> {
+        self.members.erasing = !self.ranges_to_delete.is_empty();
+        let mut may_erase = self.members.erasing;
+        let mut needs_sync = self.write_outside_groups(&mut work)?;
+
         let mut catalog_changed = false;
         let merge_bytes = self.groups.merge_budget();
         let (groups, respond_only) = self.groups.groups_for_turn();
@@ -94,13 +99,13 @@ impl Core {
                 continue;
             };
             if replica.group.download.has_pages() && self.node.can_store_snapshot(id) {
-                needs_sync = true;
+                (needs_sync, may_erase) = (true, true);
                 let (group, out) = (&mut replica.group, &mut self.tracker.out);
                 group.write_snapshot_pages(&self.node, &mut work, out)?;
             }
             let mut context = TurnContext {
                 now: self.node.now,
-                is_clock_agreed: self.node.clock_state.is_certain,
+                is_clock_agreed: self.node.clock_state.is_certain(),
                 level: self.node.catalog.level,
                 bounds: &self.node.config.bounds,
                 observe: self.node.config.observe,
@@ -127,6 +132,10 @@ impl Core {
         if self.groups_in_turn.is_empty() && work.is_empty() {
             return Ok(None);
         }
+        if may_erase {
+            self.pin_released_reads()?;
+        }
+
         let batch: Batch = work.into_batch();
         let needs_sync = needs_sync && !self.node.config.injected_bugs.reply_before_durable.is_on();
         let durability = if needs_sync {
@@ -150,6 +159,9 @@ impl Core {
 
     fn end_turn(&mut self) {
         self.members.erasing = false;
+        if self.members.retained.is_installing() {
+            self.erase_released_groups();
+        }
         if let Some(bootstrap) = &mut self.members.bootstrap {
             bootstrap.on_durable(&mut self.tracker.out);
         }

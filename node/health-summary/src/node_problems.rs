@@ -28,6 +28,7 @@ pub(crate) fn findings(view: &ClusterView<'_>) -> Vec<Finding> {
             [
                 check_disk(status),
                 check_disk_speed(status),
+                check_cluster_time(status),
                 check_certificate(status, view.now_ms),
             ]
             .into_iter()
@@ -157,6 +158,18 @@ fn check_certificate(status: &pb::StatusResponse, now_ms: u64) -> Option<Finding
         Finding::warn(problem, "Issue a new certificate and copy it to the node:")
             .with_command(format!("kv certs node {node}")),
     )
+}
+
+fn check_cluster_time(status: &pb::StatusResponse) -> Option<Finding> {
+    status.lacks_cluster_time.then(|| {
+        Finding::warn(
+            format!(
+                "Node {} has no cluster time, so keys may expire late",
+                status.node
+            ),
+            "A majority of the nodes must be reachable, with clocks that agree.",
+        )
+    })
 }
 
 fn clock_skew_finding(clock: &pb::ClockStatus) -> Finding {

@@ -5,6 +5,7 @@
 //! DIR/LOCK      locked while the process runs
 //! DIR/FORMAT    the format version of the directory's contents, as one number
 //! DIR/node.toml the cluster, the node's id and name, and a random id of the store
+//! DIR/TIME      the cluster time when the node last ran
 //! DIR/store/    the files of the storage engine
 //! ```
 //!
@@ -126,6 +127,11 @@ impl DataDir {
     /// Returns the directory of the storage engine.
     pub fn store_dir(&self) -> PathBuf {
         self.path.join("store")
+    }
+
+    /// Returns the file in which the node keeps cluster time.
+    pub fn time_file(&self) -> PathBuf {
+        self.path.join("TIME")
     }
 
     fn read_format(&self) -> Result<Option<u32>, DataDirError> {

@@ -245,6 +245,7 @@ async fn serve_store(
 ) -> Result<AfterStop, RunError> {
     let listeners = BoundListeners::bind(config, max_connections, tls).await?;
     let node = RunningNode::start(config, Arc::clone(engine), tls).await?;
+    let _stored_time = monitors::stored_time::spawn(dir.time_file(), &node.calls.cluster);
     let _certificates = tls.spawn_reloader();
     let _evictions = AbortOnDrop(tokio::spawn(
         Arc::clone(&node.client_buffers).run_evictions(),

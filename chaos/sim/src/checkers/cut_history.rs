@@ -115,7 +115,11 @@ impl CutHistory {
 
         let no_keys = BTreeMap::new();
         let keys = source.map_or(&no_keys, |(_, keys)| keys);
-        check(GroupStateAtIndex { keys, index })
+        check(GroupStateAtIndex {
+            keys,
+            index,
+            read_at_ms: 0,
+        })
     }
 
     /// Runs `check` on the shard's state at each log index at which the shard took the snapshot
@@ -140,6 +144,7 @@ impl CutHistory {
             let mismatch = check(GroupStateAtIndex {
                 keys,
                 index: *index,
+                read_at_ms: 0,
             })?;
             first.get_or_insert(mismatch);
         }
@@ -156,9 +161,22 @@ impl CutHistory {
 pub(super) struct GroupStateAtIndex<'p> {
     keys: &'p BTreeMap<Bytes, KeyHistory>,
     pub(super) index: u64,
+    /// A read may omit the versions that are due at this time.
+    read_at_ms: u64,
 }
 
 impl GroupStateAtIndex<'_> {
+    pub(super) const fn read_at(self, read_at_ms: u64) -> Self {
+        Self { read_at_ms, ..self }
+    }
+
+    /// Returns whether a read of `key` may return these versions.
+    fn may_return(&self, key: &Bytes, returned: Option<&LiveVersions>) -> bool {
+        let stored = self.live_versions(key);
+        LiveVersions::are_equal(stored, returned)
+            || stored.is_some_and(|stored| stored.expires_to(returned, self.read_at_ms))
+    }
+
     fn live_versions(&self, key: &Bytes) -> Option<&LiveVersions> {
         let (_, live) = self.keys.get(key)?.range(..=self.index).next_back()?;
         live.as_ref()
@@ -193,8 +211,7 @@ impl GroupStateAtIndex<'_> {
 
     pub(super) fn key_mismatch(&self, key: &Bytes, set: &SiblingSet) -> Option<String> {
         let returned = LiveVersions::new(key, set);
-        let same = is_transactional(key)
-            || LiveVersions::are_equal(self.live_versions(key), returned.as_ref());
+        let same = is_transactional(key) || self.may_return(key, returned.as_ref());
         (!same).then(|| {
             let actual = crate::history::format_set(set);
             format!(
@@ -222,7 +239,7 @@ impl GroupStateAtIndex<'_> {
             *key >= from && last.is_none_or(|last| *key <= last) && !is_transactional(key)
         });
         in_range
-            .find(|key| self.live_versions(key).is_some() && !returned.contains(key))
+            .find(|key| !returned.contains(key) && !self.may_return(key, None))
             .map(|key| {
                 format!(
                     "key {key:?} is missing from the snapshot, although it existed at the snapshot's log index {}",

@@ -101,6 +101,8 @@ fn check_promoted_copy(
 pub struct MirrorRead<'a> {
     /// The simulated time at which the client received the response.
     pub now: u64,
+    /// The highest cluster time that any node has had. The mirror may hide the versions that are due by then.
+    pub cluster_time_ms: u64,
     /// The index of the mirror's zone.
     pub zone: usize,
     /// The keyspace that was read.
@@ -124,6 +126,7 @@ impl MirrorChecker {
     ) -> CheckerResult {
         let MirrorRead {
             now,
+            cluster_time_ms,
             zone,
             keyspace,
             action,
@@ -150,12 +153,14 @@ impl MirrorChecker {
             ) => {
                 let shard = shard_of(key, shards);
                 cuts.mismatch_at_view(keyspace, shard, stamp.view, |source| {
-                    source.key_mismatch(key, set)
+                    source.read_at(cluster_time_ms).key_mismatch(key, set)
                 })
             }
             (ClientAction::Scan { shard, from, .. }, ReadResult::Page { keys, more }) => cuts
                 .mismatch_at_view(keyspace, ShardId(*shard), stamp.view, |source| {
-                    source.page_mismatch(from, keys, *more)
+                    source
+                        .read_at(cluster_time_ms)
+                        .page_mismatch(from, keys, *more)
                 }),
             (
                 ClientAction::Get { .. }
@@ -257,6 +262,7 @@ mod tests {
             1,
             MirrorRead {
                 now: 0,
+                cluster_time_ms: 0,
                 zone: 1,
                 keyspace,
                 action: &action,

@@ -67,8 +67,10 @@ use az::SaturatingAs;
 use bytes::Bytes;
 use causal_history::{CausalHistory, describe_key};
 use meridian_causal::{OpId, ZoneId};
+use meridian_core::Error;
 use meridian_core::api::fast_path::LogPosition;
 use meridian_core::api::inputs_outputs::Observation;
+use meridian_core::api::request::Request;
 use meridian_core::api::request::{Receipt, Write};
 use meridian_core::catalog::conflict_policy::ConflictPolicy;
 use meridian_core::catalog::{Catalog, Policy};
@@ -341,6 +343,7 @@ impl RunObserver {
                 self.observe_effect(now, node, effect)
             }
             Observation::Committed { group, op_id } => {
+                self.op_ids.record_execution(op_id, group);
                 self.op_ids
                     .check_commit(now, op_id, group.keyspace, &self.lineage)
             }
@@ -366,6 +369,18 @@ impl RunObserver {
         }
     }
 
+    /// Records that a node of `zone` has received the client's request `id`.
+    pub fn record_request(&mut self, id: u64, request: &Request, zone: ZoneId) {
+        if let (Request::Shard(body), Some(op_id)) = (request, request.write_op_id()) {
+            self.op_ids.record_attempt(id, op_id, body.keyspace(), zone);
+        }
+    }
+
+    /// Checks that the response to request `id` does not deny the effect of an earlier attempt.
+    pub fn check_response(&mut self, now: u64, id: u64, error: Option<&Error>) -> CheckerResult {
+        self.op_ids.check_response(now, id, error)
+    }
+
     /// Passes a write that a node has applied to the checkers that use it.
     fn observe_effect(
         &mut self,
@@ -375,6 +390,12 @@ impl RunObserver {
     ) -> CheckerResult {
         self.sync
             .record_effect(effect.group, effect.index, effect.dot);
+        if let Some(op_id) = effect
+            .op_id
+            .filter(|_| effect.dot.zone() == effect.group.zone)
+        {
+            self.op_ids.record_execution(op_id, effect.group);
+        }
         let (shard, shards) = (
             effect.group.shard,
             self.lineage.shards(effect.group.keyspace),

@@ -4,11 +4,15 @@
 //! When a mode change replaces a keyspace with a new one, an operation takes effect in at most one
 //! of them, regardless of zone. Promoting a mirror is an exception: the new keyspace may not know
 //! the operations that the old one executed after the mirror's snapshot, so it executes them again.
+//!
+//! A zone that has executed an operation also never reports that a retry of it has had no effect, even after
+//! it has forgotten the op id. Errors that describe only the attempt make no such claim.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use meridian_causal::{Dot, OpId, ZoneId};
-use meridian_core::ids::KeyspaceId;
+use meridian_core::error::{EffectStatus, Error};
+use meridian_core::ids::{GroupId, KeyspaceId};
 
 use super::dots::ObservedEffect;
 use crate::history::OperationHistory;
@@ -30,9 +34,51 @@ pub(super) struct OpIdChecker {
     executions: BTreeMap<OpId, Vec<OpExecution>>,
     /// The keyspace in which each transaction committed last.
     commits: BTreeMap<OpId, KeyspaceId>,
+    /// The keyspace and the zone of the groups that have executed each write or transaction.
+    executed: BTreeSet<(OpId, KeyspaceId, ZoneId)>,
+    /// The requests without a response that repeat an executed operation, by request id.
+    retries: BTreeMap<u64, OpId>,
 }
 
 impl OpIdChecker {
+    pub(super) fn record_execution(&mut self, op_id: OpId, group: GroupId) {
+        self.executed.insert((op_id, group.keyspace, group.zone));
+    }
+
+    /// Records that a node of `zone` has received request `id`, an attempt of the operation `op_id`.
+    pub(super) fn record_attempt(
+        &mut self,
+        id: u64,
+        op_id: OpId,
+        keyspace: KeyspaceId,
+        zone: ZoneId,
+    ) {
+        let has_executed = |zone| self.executed.contains(&(op_id, keyspace, zone));
+        if has_executed(zone) || has_executed(ZoneId::GLOBAL) {
+            self.retries.insert(id, op_id);
+        }
+    }
+
+    /// Checks the response to request `id`.
+    pub(super) fn check_response(
+        &mut self,
+        now: u64,
+        id: u64,
+        error: Option<&Error>,
+    ) -> CheckerResult {
+        let denial = error.filter(|error| {
+            error.effect() == EffectStatus::None && !error.describes_only_attempt()
+        });
+        let Some((op_id, error)) = self.retries.remove(&id).zip(denial) else {
+            return Ok(());
+        };
+
+        let message = format!(
+            "a retry of the applied operation {op_id} was reported to have no effect: {error:?}"
+        );
+        Err(Violation::new("op-ids", now, message))
+    }
+
     /// Checks that a transaction does not commit both before and after a change of the keyspace's
     /// replication mode. Every replica reports each commit.
     pub(super) fn check_commit(
@@ -126,7 +172,7 @@ mod tests {
     use super::*;
     use bytes::Bytes;
     use meridian_causal::Incarnation;
-    use meridian_core::ids::{GroupId, KeyspaceId, ShardId};
+    use meridian_core::ids::ShardId;
 
     fn observed(group_zone: u16, dot_zone: u16, counter: u64) -> ObservedEffect {
         ObservedEffect {
@@ -142,6 +188,22 @@ mod tests {
             key: Bytes::from_static(b"k"),
             op_id: Some(OpId { stamp_ms: 1, id: 2 }),
         }
+    }
+
+    #[test]
+    fn retry_may_be_reported_without_effect_only_by_another_zone_or_for_the_attempt() {
+        let (mut op_ids, effect) = (OpIdChecker::default(), observed(1, 1, 1));
+        let op_id = effect.op_id.unwrap();
+        op_ids.record_execution(op_id, effect.group);
+        let mut is_accepted = |zone, error| {
+            op_ids.record_attempt(7, op_id, effect.group.keyspace, ZoneId(zone));
+            op_ids.check_response(0, 7, Some(&error)).is_ok()
+        };
+
+        assert!(!is_accepted(1, Error::DiskFull));
+        assert!(is_accepted(2, Error::DiskFull));
+        assert!(is_accepted(1, Error::NoQuorum));
+        assert!(is_accepted(1, Error::OutcomeUnknown { op_id }));
     }
 
     #[test]

@@ -14,14 +14,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use meridian_causal::{Incarnation, VersionVector, ZoneId};
 use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_core::catalog::{Catalog, Keyspace, Mode};
 use meridian_core::config::BugSwitch;
-use meridian_core::ids::{KeyspaceId, ShardId};
+use meridian_core::ids::{GroupId, KeyspaceId, ShardId};
 use meridian_core::scrub::comparison::{PageComparison, read_page};
 use meridian_core::store::keys::raft_log::RaftStateKey;
-use meridian_core::store::keys::{MirrorPointerKey, MirrorShardKey, ShardMetaKey, ShardPrefix};
+use meridian_core::store::keys::{
+    MirrorPointerKey, MirrorShardKey, ShardMetaKey, ShardPrefix, StagedSnapshotKey,
+};
 use meridian_storage::Read;
 
 use crate::violation::{CheckerResult, Violation};
@@ -242,11 +245,7 @@ fn stored_writes(
         for store in stores() {
             let stored = match served {
                 Some(generation) => mirrored_writes(store, prefix, generation),
-                None if is_incomplete(store, prefix) => None,
-                None => ShardMetaKey::load_latest(store, prefix)
-                    .ok()
-                    .flatten()
-                    .map(|meta| meta.received),
+                None => replica_writes(store, prefix),
             };
             writes.join(&stored.unwrap_or_default());
         }
@@ -255,9 +254,30 @@ fn stored_writes(
     (0..shards).map(ShardId).map(of_shard).collect()
 }
 
-/// Returns whether the replica of a shard has only a part of a Raft snapshot. The version vector arrives
-/// with one of the pages, but no recovery can use the replica before the last one.
-fn is_incomplete(store: &dyn Read, prefix: ShardPrefix) -> bool {
+/// Returns the writes in the replica of a shard, unless it has only a part of a Raft snapshot. The version
+/// vector arrives with one of the pages, but no recovery can use the replica before the last one is on disk.
+fn replica_writes(store: &dyn Read, prefix: ShardPrefix) -> Option<VersionVector> {
+    let installed = || Some(ShardMetaKey::load_latest(store, prefix).ok()??.received);
+    let Some(group) = newest_group(store, prefix) else {
+        return installed();
+    };
+
+    if let Some(pages) = sealed_pages(store, group) {
+        let key = ShardMetaKey::encode(group);
+        let mut records = pages.iter().flatten();
+        return match records.find(|(staged, _)| *staged == key) {
+            Some((_, record)) => Some(ShardMetaKey::decode_record(&key, record).ok()?.received),
+            None => installed(),
+        };
+    }
+
+    // The page starts after the simulator's keys, so that a damaged value does not count.
+    let page = PageComparison::new(group, vec![u8::MAX; 8], 1, BugSwitch::default());
+    let is_incomplete = matches!(read_page(store, page.next_reading().1), Ok(None));
+    installed().filter(|_| !is_incomplete)
+}
+
+fn newest_group(store: &dyn Read, prefix: ShardPrefix) -> Option<GroupId> {
     let ((from, to), mut newest) = (RaftStateKey::all(), None);
     let scanned = store.scan(&from, &to, &mut |key, _| {
         let group = RaftStateKey::group(key).ok();
@@ -266,13 +286,19 @@ fn is_incomplete(store: &dyn Read, prefix: ShardPrefix) -> bool {
             .or(newest);
         ControlFlow::Continue(())
     });
+    scanned.ok().and(newest)
+}
 
-    scanned.is_ok()
-        && newest.is_some_and(|group| {
-            // The page starts after the simulator's keys, so that a damaged value does not count.
-            let page = PageComparison::new(group, vec![u8::MAX; 8], 1, BugSwitch::default());
-            matches!(read_page(store, page.next_reading().1), Ok(None))
-        })
+/// Returns the pages of a Raft snapshot that are left to install, if all of them have been stored.
+fn sealed_pages(store: &dyn Read, group: GroupId) -> Option<Vec<Vec<(Bytes, Bytes)>>> {
+    store.get(&StagedSnapshotKey::seal(group)).ok()??;
+
+    let ((from, to), mut pages) = (StagedSnapshotKey::all(group), Vec::new());
+    let scanned = store.scan(&from, &to, &mut |key, page| {
+        pages.push(StagedSnapshotKey::decode_record(key, page).ok());
+        ControlFlow::Continue(())
+    });
+    scanned.ok().and(pages.into_iter().collect())
 }
 
 fn served_generation(store: &dyn Read, keyspace: KeyspaceId) -> Option<u64> {
@@ -298,11 +324,41 @@ fn mirrored_writes(
 
 #[cfg(test)]
 mod tests {
-    use meridian_core::ids::GroupId;
     use meridian_core::store::meta::ShardMeta;
     use meridian_storage::{Batch, Durability, Engine as _, MemoryEngine};
 
     use super::*;
+
+    #[test]
+    fn staged_snapshot_counts_as_a_copy_only_once_it_is_sealed() {
+        let writer = Incarnation::new(ZoneId(1), 7);
+        let mut meta = ShardMeta::new(writer);
+        meta.received.advance(writer, 300);
+        let group = GroupId {
+            keyspace: KeyspaceId::DEFAULT,
+            ..GroupId::CONTROL
+        };
+
+        let (store, mut batch) = (MemoryEngine::new(), Batch::new());
+        let page = [(
+            ShardMetaKey::encode(group).into(),
+            ShardMetaKey::encode_record(&meta),
+        )];
+        batch.put(RaftStateKey::encode(group), Bytes::new());
+        batch.put(
+            StagedSnapshotKey::encode(group, 3),
+            StagedSnapshotKey::encode_record(&page),
+        );
+        store.write(&batch, Durability::Synced).unwrap();
+        assert_eq!(replica_writes(&store, group.into()), None);
+
+        batch.put(
+            StagedSnapshotKey::seal(group),
+            StagedSnapshotKey::encode_record(&[]),
+        );
+        store.write(&batch, Durability::Synced).unwrap();
+        assert_eq!(replica_writes(&store, group.into()), Some(meta.received));
+    }
 
     #[test]
     fn restart_keeps_the_old_writes_due_and_adds_none_of_the_new_keyspace() {

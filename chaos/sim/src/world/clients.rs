@@ -198,6 +198,7 @@ impl World {
                 }
                 let read = MirrorRead {
                     now,
+                    cluster_time_ms: self.highest_cluster_time_ms,
                     zone,
                     keyspace,
                     action: &running.action,

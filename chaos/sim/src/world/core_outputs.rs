@@ -68,6 +68,14 @@ impl World {
             self.crash_at_stage(node);
             return Ok(());
         }
+        if let Some(machine) = self
+            .nodes
+            .get(node)
+            .filter(|machine| machine.clock.is_certain())
+        {
+            let time_ms = machine.clock.now(self.queue.now()).wall_ms;
+            self.highest_cluster_time_ms = self.highest_cluster_time_ms.max(time_ms);
+        }
         out.reads.append(&mut out.peer_reads);
         let acked = acknowledgements(self.node_id_of(node), &out);
         self.check_stale_disk(node, &out)?;
@@ -80,6 +88,8 @@ impl World {
         }
         let drops_responses = self.is_dropping_responses(node);
         for (id, result) in out.replies.drain(..).filter(|_| !drops_responses) {
+            self.observer
+                .check_response(self.queue.now(), id.0, result.as_ref().err())?;
             self.send_response(id.0, result);
         }
         for read in out.reads.drain(..) {

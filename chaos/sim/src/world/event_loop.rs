@@ -246,6 +246,8 @@ impl World {
             return Ok(());
         };
         let core = self.core_for_request(node, &request.body);
+        let zone = crate::node::zone_id(self.scenario.topology.zone_of(node));
+        self.observer.record_request(id, &request.body, zone);
         let Some(machine) = self.nodes.get(node) else {
             return Ok(());
         };

@@ -199,6 +199,7 @@ pub struct World {
     /// The total time by which all clocks were advanced to skip idle hours instead of simulating
     /// them, in milliseconds.
     skipped_ms: u64,
+    highest_cluster_time_ms: u64,
     /// The newest catalog on any node, tracked in runs with membership changes. `synced_revision`
     /// is the catalog revision for which machines were last started and stopped.
     latest_catalog: Arc<Catalog>,
@@ -299,6 +300,7 @@ impl World {
             powered_off: BTreeSet::new(),
             pending_removal: BTreeSet::new(),
             skipped_ms: 0,
+            highest_cluster_time_ms: 0,
             latest_catalog: Arc::default(),
             synced_revision: 0,
             wiped: Vec::new(),

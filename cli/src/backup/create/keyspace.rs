@@ -83,6 +83,7 @@ impl BackupContext<'_> {
             name: name.clone(),
             settings: KeyspaceSettings::from(policy),
             hash_tags: keyspace.hash_tags,
+            token_epoch: keyspace.token_epoch,
             cut_time_ms: cut.time_ms,
             cut_end_ms: Some(cut.end_ms),
             stale,

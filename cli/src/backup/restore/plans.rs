@@ -15,6 +15,10 @@ use crate::exit::Failure;
 use crate::human_format;
 use crate::output_streams::OutputStreams;
 
+/// The number of epochs that a keyspace of another cluster is assumed to have used up after its backup, at
+/// most. Each alter, promotion and lost group uses one. Fencing tokens stay exact as JSON numbers up to epoch 31.
+const UNSEEN_EPOCHS_MAX: u64 = 16;
+
 /// The plan for restoring one keyspace: its source in the backup, its new name and its policy.
 pub(in crate::backup) struct RestorePlan<'a> {
     pub(in crate::backup) from: &'a KeyspaceManifest,
@@ -133,6 +137,11 @@ pub(super) fn build<'a>(
             &target.cluster.zones,
         )?;
         target.validate_policy(&from.name, &policy)?;
+        let is_own_backup =
+            manifest.cluster_id.is_some() && manifest.cluster_id == target.cluster.id;
+        policy.epoch =
+            u64::from(from.token_epoch) + if is_own_backup { 0 } else { UNSEEN_EPOCHS_MAX };
+
         // Zones that the user selected explicitly are never left out.
         let may_exclude = args.policy.zones.is_empty();
         let excluded = may_exclude.then(|| target.exclude_unreachable(&mut policy));

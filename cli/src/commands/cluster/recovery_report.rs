@@ -119,7 +119,7 @@ fn warnings(keyspace: &wire::KeyspaceRecovery) -> Vec<String> {
         )
     }));
     if keyspace.has_unexamined_transactions {
-        warnings.push("further transactions may be incomplete: the surviving records do not reach back far enough".to_owned());
+        warnings.push("transactions that are not listed may be incomplete: the data comes from a retained copy, or the surviving records do not reach back far enough".to_owned());
     }
     if keyspace.mode == "async" && keyspace.state != "unaffected" && keyspace.state != "lost" {
         warnings.push(format!(

@@ -28,11 +28,11 @@ use crate::exit::{CommandResult, CommandStatus, Failure};
 use crate::{human_format, json};
 use network_partitions::NodeConnectivity;
 use node_problems::{
-    breaches_json, clock_skew_json, clock_skew_lines, degraded_json, disk_loss_json,
-    distant_zone_lines, distant_zones_json, keyspace_warnings, lock_waits_json,
-    redis_rejection_lines, redis_rejections_json, rejection_lines, rejections_json,
-    saturated_link_lines, saturated_links_json, slow_disk_lines, stale_mirror_lines,
-    stale_mirrors_json, unconnected_peers,
+    breaches_json, clock_lines, clock_skew_json, degraded_json, disk_loss_json, distant_zone_lines,
+    distant_zones_json, keyspace_warnings, lock_waits_json, redis_rejection_lines,
+    redis_rejections_json, rejection_lines, rejections_json, saturated_link_lines,
+    saturated_links_json, slow_disk_lines, stale_mirror_lines, stale_mirrors_json,
+    unconnected_peers,
 };
 use replica_health::ReplicaHealth;
 
@@ -152,6 +152,7 @@ fn node_json((node, response): &NodeStatusResult, replicas: &ReplicaHealth) -> V
             "distant_zones": distant_zones_json(status),
             "damaged_records": status.damaged_records,
             "clocks_apart": clock_skew_json(status),
+            "lacks_cluster_time": status.lacks_cluster_time,
             "only_here": loopback_warnings::to_json(status),
             "tls": status.tls,
             "grants": status.grants,
@@ -251,9 +252,7 @@ pub(super) fn status_text(topology: &wire::TopologyResponse, nodes: &[NodeStatus
             text.extend(["\n", &node.node, ": ", difference]);
         }
     }
-    text.extend(clock_skew_lines(
-        nodes.iter().flat_map(|(_, response)| response),
-    ));
+    text.extend(clock_lines(nodes.iter().flat_map(|(_, response)| response)));
     let replicas = check_replicas(nodes);
     let catch_ups = replicas.catch_ups.iter().map(CatchUpSummary::line);
     let advice = split_advice::advise(topology, &statuses);

@@ -247,10 +247,16 @@ pub(super) fn clock_skew_json(status: &wire::StatusResponse) -> Vec<Value> {
         .collect()
 }
 
-/// Returns one line for each node whose clock is skewed according to any of the statuses.
-pub(super) fn clock_skew_lines<'a>(
-    statuses: impl Iterator<Item = &'a wire::StatusResponse>,
+/// Returns one line for each node whose clock is skewed according to any of the statuses, and for each node
+/// that has no cluster time.
+pub(super) fn clock_lines<'a>(
+    statuses: impl Iterator<Item = &'a wire::StatusResponse> + Clone,
 ) -> Vec<String> {
+    let unconfirmed = statuses.clone().filter(|status| status.lacks_cluster_time);
+    let unconfirmed = unconfirmed.map(|status| {
+        format!("\n{}: no cluster time: no majority of the clocks has agreed since it started, so keys may expire late", status.node)
+    });
+
     let skewed = statuses.flat_map(|status| &status.clocks_apart);
     let by_node: BTreeMap<&str, i64> = skewed
         .map(|clock| (clock.node.as_str(), clock.ahead_ms))
@@ -260,7 +266,7 @@ pub(super) fn clock_skew_lines<'a>(
         let direction = if ahead_ms < 0 { "behind" } else { "ahead of" };
         format!("\n{node}: clock skew: its clock is {offset} {direction} the other nodes' clocks")
     };
-    by_node.into_iter().map(line).collect()
+    by_node.into_iter().map(line).chain(unconfirmed).collect()
 }
 
 pub(super) fn unconnected_peers(status: &wire::StatusResponse) -> Vec<&str> {
@@ -400,7 +406,7 @@ mod tests {
             status(&[("n2", 86_400_010), ("n3", -60_000)]),
             status(&[]),
         ];
-        let lines = clock_skew_lines(all.iter());
+        let lines = clock_lines(all.iter());
         assert_eq!(lines.len(), 2, "{lines:?}");
         assert!(
             lines[0].contains("n2: clock skew: its clock is")

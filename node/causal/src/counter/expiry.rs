@@ -231,6 +231,17 @@ pub(crate) fn is_extended<'a>(
         })
 }
 
+impl Sibling {
+    /// Returns the writes that have set the sibling's expiry time. An increment keeps that of earlier writes.
+    pub fn expiry_writes(&self) -> Vec<Dot> {
+        let entries = own_expiries(self).entries.into_iter();
+        let current = entries.filter(|(_, entry)| entry.expires_at_ms > 0);
+        current
+            .map(|(actor, entry)| Dot::new(actor, entry.seq))
+            .collect()
+    }
+}
+
 impl SiblingSet {
     /// Records the counter's start time and expiry times in `resolved`, which is the result of
     /// [`SiblingSet::resolve_write`]. Returns the final content and its expiry time.

@@ -17,7 +17,7 @@ use crate::api::mirror::{
 use crate::api::read_levels::ZoneKeyState;
 use crate::api::request::{Read, Request, Response};
 use crate::api::transaction::{PrepareVote, TransactionId, TransactionPart, TxnDecision};
-use crate::ids::{KeyspaceId, NodeId, ShardId};
+use crate::ids::{GroupId, KeyspaceId, NodeId, ShardId};
 
 /// A request from one core to another.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -169,6 +169,19 @@ pub enum InternalRequest {
         /// The number of zones, including the shard's own.
         zones: u16,
     },
+    /// Reports to a new leader how much time the leases have left. It has no response.
+    LeaseTimes(LeaseTimes),
+}
+
+/// The time that a shard's leases have left, according to its previous leader.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LeaseTimes {
+    /// The shard's group.
+    pub group: GroupId,
+    /// The term in which the sender led the group.
+    pub term: u64,
+    /// The fencing token of each lease, with its remaining time in milliseconds.
+    pub remaining_ms: Vec<(u64, u64)>,
 }
 
 /// A request for one page of a generation, from one replica of a mirrored shard to the other.
@@ -332,6 +345,7 @@ impl InternalRequest {
                 fetch.keyspace_and_shard()
             }
             Self::MirrorPartnerFetch(fetch) => (fetch.keyspace, fetch.shard),
+            Self::LeaseTimes(times) => (times.group.keyspace, times.group.shard),
             Self::Handover(request) => (request.source.keyspace, request.source.shard),
             Self::MirrorCut { keyspace, .. }
             | Self::MirrorPointer { keyspace }

@@ -5,7 +5,8 @@ use meridian_causal::{Dot, SiblingSet};
 /// The live versions of one key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LiveVersions {
-    dots: Vec<Dot>,
+    /// The dot and the expiry time of each version.
+    versions: Vec<(Dot, Option<u64>)>,
     /// The digest of all siblings with their values. `None` if a value was unreadable.
     digest: Option<[u8; 16]>,
 }
@@ -24,7 +25,7 @@ impl LiveVersions {
         let siblings = set.siblings().iter();
         let live = siblings.filter(|sibling| sibling.is_live());
         set.has_live().then(|| Self {
-            dots: live.map(|sibling| sibling.dot).collect(),
+            versions: live.map(|one| (one.dot, one.expires_at_ms)).collect(),
             digest: None,
         })
     }
@@ -32,6 +33,19 @@ impl LiveVersions {
     /// Whether the summary covers the values.
     pub const fn has_values(&self) -> bool {
         self.digest.is_some()
+    }
+
+    fn dots(&self) -> impl Iterator<Item = Dot> {
+        self.versions.iter().map(|(dot, _)| *dot)
+    }
+
+    /// Whether `read` lacks some of these versions, all of which are due at `now_ms`, and has no others.
+    pub fn expires_to(&self, read: Option<&Self>, now_ms: u64) -> bool {
+        let read: Vec<Dot> = read.iter().flat_map(|read| read.dots()).collect();
+        let remaining = self.versions.iter().filter(|(dot, expires_at_ms)| {
+            read.contains(dot) || expires_at_ms.is_none_or(|at_ms| at_ms > now_ms)
+        });
+        read.len() < self.versions.len() && remaining.map(|(dot, _)| dot).eq(&read)
     }
 
     /// Whether two copies of a key have the same versions. Their values are compared too, unless one
@@ -42,7 +56,7 @@ impl LiveVersions {
         };
         match first.digest.zip(second.digest) {
             Some((first, second)) => first == second,
-            None => first.dots == second.dots,
+            None => first.dots().eq(second.dots()),
         }
     }
 }

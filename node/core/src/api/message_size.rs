@@ -148,6 +148,7 @@ fn internal_request_size(inner: &InternalRequest) -> usize {
             prepare.part.encoded_bytes() + OVERHEAD
         }
         InternalRequest::ViewConfirm { pins, .. } => pins.len() * 16 + OVERHEAD,
+        InternalRequest::LeaseTimes(times) => times.remaining_ms.len() * size_of::<(u64, u64)>(),
         InternalRequest::Resolve { .. }
         | InternalRequest::QueryOutcome { .. }
         | InternalRequest::AwaitZones { .. }

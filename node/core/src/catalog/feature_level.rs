@@ -217,6 +217,12 @@ impl FeatureLevel {
     /// The TTL of a plain value is changed in place, instead of by a new write of the value.
     pub const TTL_CHANGES: Self = Self(13);
 
+    /// A former leader reports the remaining time of leases to its successor. Same level as `TTL_CHANGES`.
+    pub const LEASE_TIMES: Self = Self::TTL_CHANGES;
+
+    /// The fencing tokens of a restored keyspace exceed those of its original. Same level as `TTL_CHANGES`.
+    pub const RESTORED_TOKENS: Self = Self::TTL_CHANGES;
+
     /// The newest level that this release supports.
     pub const NEWEST: Self = Self::TTL_CHANGES;
 

@@ -111,6 +111,8 @@ pub struct Catalog {
     pub losses: BTreeMap<KeyspaceId, KeyspaceLosses>,
     /// The requests per second that each node accepts from a user, by the user's name.
     pub user_rates: BTreeMap<String, u32>,
+    /// The highest epoch that a group of a deleted keyspace has had.
+    pub deleted_epoch: u32,
 }
 
 /// The catalog's record of a node.
@@ -270,6 +272,12 @@ impl Catalog {
 }
 
 impl Keyspace {
+    /// Returns the highest epoch of the keyspace's groups, which bounds its fencing tokens.
+    pub fn token_epoch(&self) -> u32 {
+        let epochs = self.groups.iter().map(|group| group.id.epoch);
+        epochs.max().unwrap_or(0)
+    }
+
     /// Creates a keyspace record that replaces no other keyspace and has no Raft groups yet.
     pub fn new(id: KeyspaceId, name: &str, shards: u16, policy: Policy) -> Self {
         Self {

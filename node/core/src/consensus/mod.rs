@@ -62,6 +62,7 @@ pub(crate) mod raft_snapshot;
 mod raft_view;
 mod read_index;
 mod recovery;
+mod rejected_retries;
 mod single_replica;
 mod spilled_entries;
 mod state_machine;
@@ -94,6 +95,7 @@ use raft_view::RaftView;
 use rand::rngs::StdRng;
 use read_index::ReadIndexQueue;
 use recovery::damaged_store::StoreDamageState;
+use recovery::lost_entries::StalledCommits;
 use recovery::rollback_detection::RollbackDetector;
 use witness::WitnessState;
 
@@ -180,6 +182,7 @@ pub(crate) struct Group {
     /// The ticks since the last message from each replica. Meaningful only while this replica
     /// leads.
     activity: PeerActivity,
+    stalled_commits: StalledCommits,
     /// The nodes that should not lead, each with its condition.
     pub(crate) ineligible_nodes: Arc<UnhealthyNodes>,
     /// Injected bug: learners count toward the commit quorum.
@@ -197,7 +200,7 @@ pub(crate) struct Group {
     /// The randomly drawn election timeout, before `effective_timeout` adjusts it.
     timeout_ticks: usize,
     /// Tracks which entries are old enough for their op ids to be evicted. `min_retention` is used
-    /// when there are too many op ids, and `max_retention` when op ids are evicted by age.
+    /// for tombstones and when there are too many op ids, and `max_retention` when op ids are evicted by age.
     pub(crate) min_retention: AppliedIndexHistory,
     pub(crate) max_retention: AppliedIndexHistory,
 }
@@ -299,6 +302,7 @@ impl Group {
             retention,
             fast_path: FastPathState::new(config.injected_bugs.fast_path, may_have_granted),
             activity: PeerActivity::default(),
+            stalled_commits: StalledCommits::default(),
             ineligible_nodes: Arc::default(),
             bug_counts_learners: config.injected_bugs.count_learners,
             transfer: LeaderTransfer::default(),
@@ -441,6 +445,7 @@ impl Group {
         self.max_retention.record(now, applied);
         self.retention.record_applied(now, applied);
         self.activity.tick();
+        self.stalled_commits.tick();
         if let Some(multi_zone) = &mut self.multi_zone {
             multi_zone.write_load.tick();
         }
@@ -469,6 +474,8 @@ impl Group {
             self.fast_path.lost_through = self.fast_path.lost_through.max(message.commit);
             message.commit = 0;
         }
+
+        self.detect_lost_entries(&message);
 
         let (fast_path, view) = self.split_fast_path();
         fast_path.limit_ack(view, &mut message);

@@ -3,6 +3,7 @@
 use super::replica_placement;
 use crate::api::request::{KeyspaceCreate, Response};
 use crate::catalog::Catalog;
+use crate::catalog::feature_level::FeatureLevel;
 use crate::error::Error;
 use crate::ids::KeyspaceId;
 use crate::limits::{KEYSPACE_NAME_BYTES_MAX, KEYSPACES_MAX, SHARDS_MAX};
@@ -72,9 +73,16 @@ pub(super) fn delete_keyspace(catalog: &mut Catalog, name: &str) -> Result<Respo
     let Some((id, lineage)) = named.map(|keyspace| (keyspace.id, keyspace.lineage)) else {
         return Err(Error::KeyspaceNotFound);
     };
-    catalog
+
+    let deleted = catalog
         .keyspaces
-        .retain(|_, keyspace| keyspace.lineage != lineage);
+        .extract_if(.., |_, keyspace| keyspace.lineage == lineage);
+    let epoch = deleted
+        .map(|(_, keyspace)| keyspace.token_epoch())
+        .fold(catalog.deleted_epoch, u32::max);
+    if catalog.level >= FeatureLevel::RESTORED_TOKENS {
+        catalog.deleted_epoch = epoch;
+    }
     catalog.lineages.remove(lineage);
     Ok(Response::KeyspaceDeleted(id))
 }

@@ -3,12 +3,15 @@
 
 use super::keyspace_create::create_keyspace_as;
 use crate::api::request::{KeyspaceCreate, Response};
-use crate::catalog::Catalog;
+use crate::catalog::feature_level::FeatureLevel;
+use crate::catalog::{Catalog, Keyspace};
 use crate::error::Error;
 use crate::ids::KeyspaceId;
 
 /// Creates the keyspace to restore into. The keyspace of an earlier, unfinished restore to the same
 /// name is deleted.
+///
+/// The epoch in the requested policy is the highest that the original keyspace may have reached.
 pub(super) fn begin(
     catalog: &mut Catalog,
     create: KeyspaceCreate,
@@ -20,9 +23,41 @@ pub(super) fn begin(
     if let Some(earlier) = earlier.find(|keyspace| keyspace.name == temp_name) {
         drop_keyspace(&mut updated, earlier.id);
     }
+
+    let epoch = next_epoch(&updated, create.policy.epoch)?;
     let response = create_keyspace_as(&mut updated, create, &temp_name, nonce)?;
+    let created = updated
+        .keyspaces
+        .values_mut()
+        .filter(|keyspace| keyspace.name == temp_name);
+    for group in created.flat_map(|keyspace| &mut keyspace.groups) {
+        group.id.epoch = epoch;
+    }
+
     *catalog = updated;
     Ok(response)
+}
+
+/// Returns the epoch for the groups of a restored keyspace. Fencing tokens are ordered by epoch first, so it
+/// exceeds that of every keyspace that may be the original, whether that is deleted or not.
+fn next_epoch(catalog: &Catalog, original: u64) -> Result<u32, Error> {
+    if catalog.level < FeatureLevel::RESTORED_TOKENS {
+        return Ok(0);
+    }
+
+    let epochs = catalog.keyspaces.values().map(Keyspace::token_epoch);
+    let known = epochs.fold(
+        catalog.deleted_epoch.max(catalog.recovery.epoch_floor),
+        u32::max,
+    );
+    let next = original.max(known.into()).saturating_add(1);
+    let next = u16::try_from(next).map_err(|_too_large| Error::InvalidArgument {
+        message: format!(
+            "cannot restore with epoch {next}: fencing tokens allow at most {}",
+            u16::MAX
+        ),
+    })?;
+    Ok(next.into())
 }
 
 pub(super) fn drop_keyspace(catalog: &mut Catalog, id: KeyspaceId) {

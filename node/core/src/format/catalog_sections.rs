@@ -22,6 +22,7 @@ const HASH_TAGS: u16 = 3;
 const LOSSES: u16 = 4;
 const SIZE_QUOTAS: u16 = 5;
 const USER_RATES: u16 = 6;
+const DELETED_EPOCH: u16 = 7;
 
 /// The encoded sections of a catalog, by number.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -43,6 +44,7 @@ impl CatalogSections {
             &catalog.lineages.column(|record| record.max_bytes),
         );
         sections.insert(USER_RATES, &catalog.user_rates);
+        sections.insert(DELETED_EPOCH, &catalog.deleted_epoch);
         sections
     }
 
@@ -64,6 +66,7 @@ impl CatalogSections {
                     .lineages
                     .set_column(record::decode_body(bytes)?, |record| &mut record.max_bytes),
                 USER_RATES => catalog.user_rates = record::decode_body(bytes)?,
+                DELETED_EPOCH => catalog.deleted_epoch = record::decode_body(bytes)?,
                 unknown => {
                     return Err(RecordError::body(format!(
                         "the catalog has section {unknown}, which a newer release wrote; run that release"

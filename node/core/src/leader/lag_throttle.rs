@@ -102,21 +102,28 @@ impl LagThrottle {
     /// request if it may proceed now, or `None` if it was queued or rejected.
     pub(crate) fn admit(
         &mut self,
+        group: &Group,
+        node: &NodeContext,
         tracker: &mut RequestTracker,
         routed: RoutedRequest,
         request: Request,
     ) -> Option<(RoutedRequest, Request)> {
-        if self.breach_ms.is_none() || !request.is_write() {
+        let Some(op_id) = self.breach_ms.and_then(|_| request.write_op_id()) else {
             return Some((routed, request));
-        }
+        };
+        // A retry of an applied write adds nothing to the lag.
+        let Err(error) = group.review_rejection(node, op_id, self.rate_limit_error()) else {
+            return Some((routed, request));
+        };
+
         let is_full = self.queue.len() >= THROTTLED_WRITES_MAX;
         match self.on_breach {
-            OnLagExceeded::Throttle if !is_full => {
+            OnLagExceeded::Throttle if !is_full && error == self.rate_limit_error() => {
                 tracker.report_wait(routed.origin, RequestWait::Throttle);
                 self.queue.push_back((routed, request));
             }
             OnLagExceeded::Throttle | OnLagExceeded::Reject => {
-                tracker.respond(routed.origin, Err(self.rate_limit_error()));
+                tracker.respond(routed.origin, Err(error));
             }
         }
         None

@@ -4,9 +4,9 @@
 //! None of this state is durable. The next leader rebuilds it from the group's records, or requests
 //! it from other groups.
 //!
-//! Invariant: on a replica that is not the leader this state is empty, with two exceptions:
+//! Invariant: on a replica that is not the leader this state is empty, with three exceptions:
 //! responses to committed writes that are still delayed for a multi-shard read
-//! (`read_view_barrier`), and throttled writes that have yet to be passed to the next leader.
+//! (`read_view_barrier`), and the throttled writes and deadlines of leases that have yet to be passed to the next leader.
 //!
 //! The version vectors that other zones have reported are kept in `replication` instead, because
 //! they outlive a leadership.
@@ -22,6 +22,7 @@ pub(crate) mod zone_progress;
 use alter_handover::HandoverPolls;
 use lag_throttle::LagThrottle;
 use leases::LeaseTable;
+use leases::succession::FinalDeadlines;
 use read_view_barrier::ReadViewBarrier;
 use txn_decisions::PendingDecisions;
 use zone_acks::ZoneAckWaiters;
@@ -34,6 +35,8 @@ use crate::api::request_origin::RequestOrigin;
 #[derive(Default)]
 pub(crate) struct LeaderState {
     pub(crate) leases: LeaseTable,
+    /// The deadlines of the leases when this replica stepped down.
+    pub(crate) final_deadlines: FinalDeadlines,
     pub(crate) view_barrier: ReadViewBarrier,
     pub(crate) decisions: PendingDecisions,
     pub(crate) backpressure: LagThrottle,
@@ -51,6 +54,7 @@ impl LeaderState {
         let former = std::mem::take(self);
         self.view_barrier = former.view_barrier.without_holds();
         self.backpressure = former.backpressure;
+        self.final_deadlines = former.leases.final_deadlines();
         former.leases.into_origins().collect()
     }
 

@@ -78,7 +78,13 @@ impl Core {
             replica.leader_state.leases.tick(proposer, node, tracker)
         });
         if !is_leader {
-            return;
+            let report = self.with_group(id, |replica, node, _| {
+                replica
+                    .leader_state
+                    .final_deadlines
+                    .take_report(&replica.group, node)
+            });
+            return self.send_all_internal(report.into_iter().collect());
         }
         self.check_can_grant_leases(id);
         let free_names = self.with_group(id, |replica, _, _| {

@@ -271,13 +271,14 @@ impl Core {
     /// Closes a group that is no longer placed on this core, responds to its waiting requests, and
     /// erases its records unless they are retained.
     fn drop_group(&mut self, id: GroupId) {
-        if let Some(replica) = self.groups.remove(&id) {
+        if let Some(mut replica) = self.groups.remove(&id) {
             self.groups.active.remove(&id);
             self.tracker.remove_local_leader(id);
-            let is_complete = replica.group.log().is_complete();
+            let staged = replica.group.download.take_staged();
+            let is_complete = replica.group.log().is_complete() || staged.is_sealed();
             self.cancel_group_waiters(replica);
             if is_complete && self.node.is_retained(id.keyspace) {
-                self.members.retained_groups.insert(id);
+                self.members.retained.insert(id, staged);
             } else {
                 self.erase_group(id);
             }

@@ -37,6 +37,7 @@ mod orphan_cleanup;
 pub(crate) mod reachability;
 pub(crate) mod rebalance;
 mod replica_health;
+mod retained_replicas;
 mod rollback_detection;
 mod store_id;
 mod store_validity;
@@ -44,14 +45,14 @@ pub(crate) mod upgrade;
 pub(crate) mod zone_fencing;
 mod zone_retirement;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::api::message_relay::RelayRoutes;
 use crate::api::node_condition::UnhealthyNodes;
 use crate::api::store_validity::StoreValidity;
 use crate::control::AbsentNodes;
-use crate::ids::{GroupId, KeyspaceId, NodeId, ReplicaId};
+use crate::ids::{KeyspaceId, NodeId, ReplicaId};
 use crate::membership::bootstrap::StoreBootstrap;
 use crate::membership::failure_detector::FailureDetector;
 use crate::membership::last_contact::ContactTracker;
@@ -94,7 +95,7 @@ pub(crate) struct Membership {
     /// the erasure is complete.
     open_deferred: bool,
     /// The closed groups whose records are kept as part of a retained copy.
-    retained_groups: BTreeSet<GroupId>,
+    pub(crate) retained: retained_replicas::RetainedReplicas,
     empty_replicas: group_loss::EmptyReplicaReports,
     retire_progress: zone_retirement::ZoneRetirementProgress,
     /// The time at which the store was found to be an outdated copy, if it is one.

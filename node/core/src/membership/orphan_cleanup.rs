@@ -5,6 +5,7 @@
 use std::ops::ControlFlow;
 
 use crate::consensus::log::{GroupLog, SpillLimit};
+use crate::consensus::raft_snapshot::staged_pages::StagedPages;
 use crate::core::Core;
 use crate::error::Error;
 use crate::ids::GroupId;
@@ -32,8 +33,11 @@ impl Core {
             .filter(is_orphan)
             .collect();
         for id in orphans {
-            if self.node.is_retained(id.keyspace) && self.node.has_complete_state(id)? {
-                self.members.retained_groups.insert(id);
+            let staged = StagedPages::load(id, &*self.node.engine)?;
+            if self.node.is_retained(id.keyspace)
+                && (staged.is_sealed() || self.node.has_complete_state(id)?)
+            {
+                self.members.retained.insert(id, staged);
             } else {
                 self.erase_group(id);
             }
@@ -43,9 +47,8 @@ impl Core {
 
     /// Erases the closed groups that the catalog no longer retains.
     pub(crate) fn erase_released_groups(&mut self) {
-        let retained = &mut self.members.retained_groups;
-        let released = retained.extract_if(.., |id| !self.node.is_retained(id.keyspace));
-        for id in released.collect::<Vec<_>>() {
+        let is_retained = |id: GroupId| self.node.is_retained(id.keyspace);
+        for id in self.members.retained.take_released(is_retained) {
             self.erase_group(id);
         }
     }

@@ -23,8 +23,10 @@ impl Core {
         for due_report in self.mirrors.tick_freezes(&self.node) {
             self.send_mirror_report(due_report);
         }
-        for due_report in self.mirrors.tick_fallbacks(&self.node) {
-            self.send_mirror_report(due_report);
+        if !self.members.retained.is_installing() {
+            for due_report in self.mirrors.tick_fallbacks(&self.node) {
+                self.send_mirror_report(due_report);
+            }
         }
         self.tick_mirror_coordinators();
         let pages = self.mirrors.tick_shards(&self.node, &self.groups);

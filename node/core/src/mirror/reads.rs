@@ -2,9 +2,9 @@
 //! requests are rejected with the address of the home zone.
 //!
 //! A generation is read through [`MirrorGenerationReader`], which presents its versions as ordinary
-//! shard records. Gets, scans and digests therefore use the same code as in the home zone. Nothing
-//! expires in a mirror: a version is live if the home zone's log had not expired it when the
-//! snapshot was taken (protocol rule 24).
+//! shard records. Gets, scans and digests therefore use the same code as in the home zone. A mirror
+//! stores only the expiries that the home zone had logged when the snapshot was taken (protocol rule 24).
+//! Like a replica, it also hides the versions that are due from clients.
 
 use std::ops::ControlFlow;
 
@@ -141,6 +141,7 @@ pub(crate) fn serve(
     sharding: Sharding,
     query: &Query,
     stamp: MirrorReadInfo,
+    expired_by_ms: Option<u64>,
 ) -> Result<ReadResult, Error> {
     let state = MirrorGenerationReader::new(read, stamp.generation);
     let result = if let Query::BackupDelta(request) = query {
@@ -150,7 +151,7 @@ pub(crate) fn serve(
         };
         crate::reads::backup_delta::read_mirror_page(&state, place, request)?
     } else {
-        crate::reads::serve(&state, keyspace, sharding, query)?
+        crate::reads::serve_at(&state, keyspace, sharding, query, expired_by_ms)?
     };
     Ok(ReadResult::Mirrored(Box::new(result), stamp))
 }
@@ -350,7 +351,9 @@ impl Mirrors {
         };
         let pinned = PinnedSnapshot::new(node.engine.view()?);
         let is_small = read.query.is_small();
-        let released = |id| ReleasedRead::for_mirror(id, read.keyspace, read.query, pinned, stamp);
+        let now_ms = node.agreed_time_ms();
+        let released =
+            |id| ReleasedRead::for_mirror(id, read.keyspace, read.query, pinned, stamp, now_ms);
         match origin {
             RequestOrigin::Driver(id) => tracker.out.reads.push(released(id)),
             RequestOrigin::Core => {}

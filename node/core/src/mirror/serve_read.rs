@@ -15,13 +15,15 @@ use crate::store::write_workspace::WriteWorkspace;
 use crate::{mirror, reads};
 
 impl ReleasedRead {
-    /// Creates a read of the mirror's generation that `stamp` identifies.
+    /// Creates a read of the mirror's generation that `stamp` identifies. It hides the versions that
+    /// are due at `expired_by_ms`.
     pub(crate) fn for_mirror(
         id: RequestId,
         keyspace: KeyspaceId,
         query: Query,
         pinned: PinnedSnapshot,
         stamp: MirrorReadInfo,
+        expired_by_ms: Option<u64>,
     ) -> Self {
         Self {
             id,
@@ -30,7 +32,7 @@ impl ReleasedRead {
             query,
             pinned: Some(pinned),
             applied: 0,
-            expired_by_ms: None,
+            expired_by_ms,
             metadata: None,
             mirror: Some(stamp),
             request: None,
@@ -49,25 +51,19 @@ impl ReleasedRead {
         })
     }
 
-    /// Executes the read like [`ReleasedRead::serve`], on a thread other than the core's. The engine may
-    /// change meanwhile, and the records of a map must be read from one state.
-    pub fn serve_concurrently(
-        &self,
-        engine: &dyn meridian_storage::Engine,
-        sharding: Sharding,
-    ) -> Result<ReadResult, Error> {
-        if self.pinned.is_some() {
-            self.serve(engine, sharding)
-        } else {
-            self.serve(&*engine.view()?, sharding)
-        }
-    }
-
     /// Executes the read against the storage snapshot that was pinned for it, if any, and otherwise
     /// against the current state of `engine`.
     pub fn serve(&self, engine: &dyn Read, sharding: Sharding) -> Result<ReadResult, Error> {
         if let (Some(stamp), Some(pinned)) = (self.mirror, &self.pinned) {
-            return mirror::serve(&*pinned.view, self.keyspace, sharding, &self.query, stamp);
+            let (view, query) = (&*pinned.view, &self.query);
+            return mirror::serve(
+                view,
+                self.keyspace,
+                sharding,
+                query,
+                stamp,
+                self.expired_by_ms,
+            );
         }
         let result = match &self.pinned {
             Some(pinned) => pinned.read(|state| self.run_query(state, sharding)),

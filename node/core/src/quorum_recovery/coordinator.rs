@@ -61,6 +61,8 @@ pub struct RecoveryCoordinator {
     /// The keyspaces that lose no write according to the plan that this run carries out. The catalog does not
     /// record the losses, so a repeated run knows of none.
     unaffected: BTreeSet<String>,
+    /// The keyspaces that the accepted plan fills from no retained copy.
+    searchable: BTreeSet<String>,
     /// The responses to the current step, by node and core.
     surveys: BTreeMap<(NodeId, u16), CoreSurvey>,
 }
@@ -80,6 +82,7 @@ impl RecoveryCoordinator {
             catalog,
             stage: Stage::Survey,
             unaffected: BTreeSet::new(),
+            searchable: BTreeSet::new(),
             surveys: BTreeMap::new(),
         }
     }
@@ -136,6 +139,7 @@ impl RecoveryCoordinator {
                         match &self.accepted_plan {
                             None => return Ok(RecoveryAction::Report(plan)),
                             Some(id) if *id == plan.id => {
+                                self.searchable = searchable_keyspaces(&plan);
                                 self.unaffected = unaffected_keyspaces(plan);
                                 Stage::Fence(fence)
                             }
@@ -446,9 +450,15 @@ impl RecoveryCoordinator {
                 .collect();
             let shards: Vec<_> = shards.into_values().collect();
             outlook.partial_transactions = find_partial(&shards);
+
+            // Only a keyspace that has replaced another one can have had a retained copy.
+            let is_searchable =
+                keyspace.id == keyspace.lineage || self.searchable.contains(&outlook.name);
+            let is_covered =
+                shards.len() >= usize::from(keyspace.shards) && reach_back_far_enough(&shards);
             outlook.has_unexamined_transactions = outlook.state == KeyspaceState::ReadOnly
                 && keyspace.shards > 1
-                && (shards.len() < usize::from(keyspace.shards) || !reach_back_far_enough(&shards));
+                && !(is_searchable && is_covered);
             outlook.complete_at_ms = None;
         }
         mark_possible_losses(&mut plan, &self.unaffected);
@@ -459,6 +469,12 @@ impl RecoveryCoordinator {
             ..plan
         }
     }
+}
+
+fn searchable_keyspaces(plan: &RecoveryPlan) -> BTreeSet<String> {
+    let keyspaces = plan.keyspaces.iter();
+    let searchable = keyspaces.filter(|keyspace| !keyspace.has_unexamined_transactions);
+    searchable.map(|keyspace| keyspace.name.clone()).collect()
 }
 
 fn unaffected_keyspaces(plan: RecoveryPlan) -> BTreeSet<String> {

@@ -66,7 +66,7 @@ pub struct KeyspaceOutlook {
     pub zones_without_quorum: Vec<String>,
     /// The transactions that may have survived only in part. Known once the recovery is finished.
     pub partial_transactions: Vec<PartialTransaction>,
-    /// Whether that list may lack some.
+    /// Whether that list may lack some. Before the recovery, it is set if a retained copy will be used.
     pub has_unexamined_transactions: bool,
 }
 
@@ -177,7 +177,8 @@ impl PlanInputs<'_> {
             lost_shards: empty.map(|group| group.id.shard).collect(),
             zones_without_quorum: names(leaderless.map(|group| group.id.zone).collect()),
             partial_transactions: Vec::new(),
-            has_unexamined_transactions: false,
+            // The shards of a retained copy end at different moments, and no search covers them.
+            has_unexamined_transactions: fallback.is_some() && keyspace.shards > 1,
         }
     }
 

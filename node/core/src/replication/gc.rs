@@ -21,7 +21,9 @@ use crate::catalog::replication_peers::{
 use crate::catalog::{Catalog, Keyspace};
 use crate::consensus::{CleanupCredit, CleanupPacer, Group, Proposer};
 use crate::ids::GroupId;
-use crate::limits::{OP_ID_BYTES_MAX, OP_ID_EVICTIONS_MAX, TOMBSTONES_DROPPED_MAX};
+use crate::limits::{
+    OP_ID_BYTES_MAX, OP_ID_EVICTIONS_MAX, TOMBSTONE_RETENTION_MS_MIN, TOMBSTONES_DROPPED_MAX,
+};
 use crate::log::command::Op;
 use crate::log::outbox_trim::TrimOutboxOp;
 use crate::shard::cleanup::lww_losers;
@@ -177,10 +179,12 @@ impl GarbageCollector {
         context: &mut ReplicationContext<'_>,
     ) -> bool {
         let expired = self.observe_expiries(proposer.group(), context);
+        let history = &proposer.group().min_retention;
         let settled = GcHorizon {
             stable,
             peer_report: &expired,
             mirrored_index: context.tombstones_through,
+            aged_index: history.index_before(context.now, TOMBSTONE_RETENTION_MS_MIN),
         };
         let limit = context.cleanup_budget.saturating_add(credit.keys).max(1);
         let shard = proposer.shard_mut();

@@ -7,7 +7,7 @@
 
 use meridian_causal::OpId;
 
-use crate::api::internal_requests::{InternalRequest, MirrorFetch, PrepareRequest};
+use crate::api::internal_requests::{InternalRequest, LeaseTimes, MirrorFetch, PrepareRequest};
 use crate::api::request::{ControlRequest, Request, Response};
 use crate::api::request_origin::{RequestOrigin, Requester};
 use crate::api::transaction::{TransactionId, TxnDecision};
@@ -195,10 +195,19 @@ impl Core {
             | InternalRequest::MeasureStaleness { .. }
             | InternalRequest::Read { .. }
             | InternalRequest::Handover(_)
+            | InternalRequest::LeaseTimes(_)
             | InternalRequest::MirrorCut { .. } => return Some(inner),
         };
         self.tracker.respond(from.origin, result.map(Into::into));
         None
+    }
+
+    /// Handles the report of a group's previous leader on the time that its leases have left.
+    fn inherit_lease_times(&mut self, id: GroupId, times: LeaseTimes) {
+        self.with_group(id, |replica, node, _| {
+            let leases = &mut replica.leader_state.leases;
+            leases.inherit_times(&replica.group, node.now, times);
+        });
     }
 
     /// Serves an internal request, from this or another core, for a group that this core leads.
@@ -214,14 +223,12 @@ impl Core {
                 return self.handle_prepare(routed, part, Some(parts));
             }
             InternalRequest::Resolve { id, verdict, .. } => {
-                self.with_proposer(group_id, |proposer, node, tracker| {
+                return self.with_proposer(group_id, |proposer, node, tracker| {
                     propose_resolve(proposer, node, tracker, routed, id, verdict);
                 });
-                return;
             }
             InternalRequest::Read { read, .. } => {
-                self.read_at_leader(routed, *read);
-                return;
+                return self.read_at_leader(routed, *read);
             }
             InternalRequest::Handover(request) => {
                 return self.with_group(group_id, |replica, node, tracker| {
@@ -229,6 +236,7 @@ impl Core {
                     tracker.respond(routed.origin, page);
                 });
             }
+            InternalRequest::LeaseTimes(times) => return self.inherit_lease_times(group_id, times),
             InternalRequest::QueryOutcome { id, .. } => WaitReason::TxnInquiry(group_id, id),
             InternalRequest::AwaitZones { op_id, zones, .. } => {
                 WaitReason::ShardLevel(group_id, op_id, zones)
@@ -286,7 +294,9 @@ impl Core {
         otherwise_parts: Option<u16>,
     ) {
         self.with_group(routed.group, |replica, node, tracker| {
-            replica.group.count_prepare(node, routed.origin);
+            replica
+                .group
+                .count_prepare(node, routed.origin, part.anchor);
             let proposer = &mut replica.group.proposer();
             propose_prepare(proposer, node, tracker, routed, part, otherwise_parts);
         });
@@ -413,8 +423,8 @@ fn propose_prepare(
     otherwise_parts: Option<u16>,
 ) {
     let actions = prepare.part.then.iter().chain(&prepare.part.otherwise);
-    if !admit_transaction(proposer.group(), node, tracker, routed, actions) {
-        return;
+    if let Err(error) = admit_transaction(proposer.group(), node, actions) {
+        return tracker.respond(routed.origin, Err(error));
     }
     let reason = WaitReason::Write(proposer.id(), prepare.op_id, 1);
     if let Some(ticket) = tracker.register_request(routed, reason) {

@@ -127,24 +127,24 @@ impl Core {
     /// code that runs this core) is handed back to the driver, which serves it. So is a range read
     /// from another node. Other reads are served here.
     pub(crate) fn execute_read(&mut self, ready: ReadyRead) {
-        let (origin, released) = self.prepare_read(ready);
+        let (origin, mut released) = self.prepare_read(ready);
+        let is_small = released.query.is_small();
+
+        // The driver runs a large read on another thread, and the replica may be erased before that.
+        let is_deferred = matches!(origin, RequestOrigin::Driver(_) | RequestOrigin::Peer(..));
+        if is_deferred && !is_small && released.pinned.is_none() {
+            match self.node.engine.view() {
+                Ok(view) => released.pinned = Some(PinnedSnapshot::new(view)),
+                Err(error) => return self.handle_failed_read(origin, released, error.into()),
+            }
+        }
+
         match origin {
             RequestOrigin::Driver(_) => self.tracker.out.reads.push(released),
             RequestOrigin::Core => {}
-            RequestOrigin::Peer(peer, _) if !released.query.is_small() => {
-                // The replica may be erased before the driver runs the read.
-                let pinned = released
-                    .pinned
-                    .clone()
-                    .map_or_else(|| self.node.engine.view().map(PinnedSnapshot::new), Ok);
-                match pinned {
-                    Ok(pinned) => self.tracker.out.peer_reads.push(ReleasedRead {
-                        peer: Some(peer),
-                        pinned: Some(pinned),
-                        ..released
-                    }),
-                    Err(error) => self.handle_failed_read(origin, released, error.into()),
-                }
+            RequestOrigin::Peer(peer, _) if !is_small => {
+                released.peer = Some(peer);
+                self.tracker.out.peer_reads.push(released);
             }
             RequestOrigin::Peer(..) | RequestOrigin::Internal(_) => {
                 let sharding = self.node.sharding(released.keyspace);
@@ -157,6 +157,20 @@ impl Core {
                 }
             }
         }
+    }
+
+    /// Pins the current state for the released reads that the driver has not taken yet. It may run them
+    /// after it has written the next batch, so this must precede a batch that erases a replica.
+    pub(crate) fn pin_released_reads(&mut self) -> Result<(), Error> {
+        let reads = self.tracker.out.reads.iter_mut();
+        let mut unpinned = reads.filter(|read| read.pinned.is_none()).peekable();
+        if unpinned.peek().is_none() || self.node.config.injected_bugs.read_after_erase.is_on() {
+            return Ok(());
+        }
+
+        let pinned = PinnedSnapshot::new(self.node.engine.view()?);
+        unpinned.for_each(|read| read.pinned = Some(pinned.clone()));
+        Ok(())
     }
 
     /// Responds to a read that the driver has returned.

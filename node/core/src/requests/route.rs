@@ -204,7 +204,7 @@ impl Core {
                     .count_write(node, routed.origin, RequestPath::FollowerCommit);
             }
             let backpressure = &mut replica.leader_state.backpressure;
-            backpressure.admit(tracker, routed, request)
+            backpressure.admit(&replica.group, node, tracker, routed, request)
         });
         if let Some((routed, request)) = admitted {
             self.dispatch_at_leader(routed, request);

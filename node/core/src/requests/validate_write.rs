@@ -80,6 +80,11 @@ pub(crate) fn check_writable(
     write: &Write,
 ) -> Result<(), Error> {
     NodeContext::check_write(write)?;
+    check_accepted(group, node, write)
+        .or_else(|error| group.review_rejection(node, write.op_id, error))
+}
+
+fn check_accepted(group: &Group, node: &NodeContext, write: &Write) -> Result<(), Error> {
     let depends_on_prior_state = node.depends_on_prior_state(write);
     let check = |needs_space| {
         let access = AccessKind::Write {
@@ -99,15 +104,12 @@ pub(crate) fn check_writable(
     size_quota::check(node, group.id, &write.key, &write.content, &write.intent)
 }
 
-/// Returns whether a transaction, or one part of it, may be proposed. If not, sends the error
-/// response.
+/// Checks that the group accepts a transaction, or one part of it.
 pub(crate) fn admit_transaction<'a>(
     group: &Group,
     node: &NodeContext,
-    tracker: &mut RequestTracker,
-    routed: &RoutedRequest,
     mut actions: impl Iterator<Item = &'a TransactionAction> + Clone,
-) -> bool {
+) -> Result<(), Error> {
     let access = AccessKind::Write {
         needs_space: needs_disk_space(actions.clone()),
         depends_on_prior_state: true,
@@ -122,14 +124,8 @@ pub(crate) fn admit_transaction<'a>(
         } => size_quota::check(node, group.id, key, content, intent),
     };
 
-    let checked = group
-        .check_preconditions(node, access)
-        .and_then(|()| actions.try_for_each(check_quota));
-    let is_admitted = checked.is_ok();
-    if let Err(error) = checked {
-        tracker.respond(routed.origin, Err(error));
-    }
-    is_admitted
+    group.check_preconditions(node, access)?;
+    actions.try_for_each(check_quota)
 }
 
 impl NodeContext {

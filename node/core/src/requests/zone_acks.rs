@@ -25,7 +25,7 @@
 //! Invariant: every request that waits here is registered as a waiter, so it has a deadline and
 //! counts toward the limit on waiters.
 
-use meridian_causal::ZoneId;
+use meridian_causal::{OpId, ZoneId};
 
 use crate::api::internal_requests::InternalResponse;
 use crate::api::request::{Response, Write};
@@ -141,7 +141,7 @@ pub(super) fn propose_write_with_level(
     write: Write,
     zones: u16,
 ) {
-    match check_write_level(proposer.group(), node, zones) {
+    match check_write_level(proposer.group(), node, write.op_id, zones) {
         Ok(()) => {
             validate_write::propose_write(proposer, node, tracker, routed, write, zones);
         }
@@ -154,6 +154,7 @@ pub(super) fn propose_write_with_level(
 pub(crate) fn check_write_level(
     group: &Group,
     node: &NodeContext,
+    op_id: OpId,
     zones: u16,
 ) -> Result<(), Error> {
     let keyspace = node.catalog.keyspaces.get(&group.id.keyspace);
@@ -176,10 +177,11 @@ pub(crate) fn check_write_level(
     let reachable = policy.zones.iter().filter(|zone| !missing.contains(zone));
     let reachable: Vec<ZoneId> = reachable.copied().collect();
     if group.id.spans_zones() && reachable.len() < usize::from(zones) {
-        return Err(Error::ZonesShort {
+        let rejection = Error::ZonesShort {
             zones: reachable,
             need: zones,
-        });
+        };
+        return group.review_rejection(node, op_id, rejection);
     }
     Ok(())
 }

@@ -102,6 +102,13 @@ impl Applier<'_, '_, '_> {
 
     /// Issues the next fencing token.
     pub(super) fn next_fencing_token(&mut self) -> Result<u64, Error> {
+        // Two clusters that restore the same backup choose the same epoch. The clock orders their tokens.
+        let may_be_restored =
+            self.epoch > 0 && self.meta.feature_level >= FeatureLevel::RESTORED_TOKENS;
+        if may_be_restored && self.meta.last_fencing_token == 0 {
+            self.meta.last_fencing_token = self.header.hlc.wall_ms();
+        }
+
         self.meta.last_fencing_token = self.meta.last_fencing_token.saturating_add(1);
         token_at(
             self.work,

@@ -12,6 +12,9 @@
 //! second therefore starts to count long after the first has stopped counting. A node that has just
 //! started adopts the agreed clock of the other nodes.
 //!
+//! A node that finds no majority after a restart has only [`ClockBounds`], which suffice to expire versions
+//! late, but never early.
+//!
 //! This does not protect against a majority of clocks that are wrong in the same way. Only TTLs and
 //! displayed times depend on the agreed clock.
 //!
@@ -55,6 +58,19 @@ pub struct ClusterClock {
     /// computed it itself since. While this is set, the node keeps the highest reported value,
     /// because message delay makes every report too low.
     is_adopted: bool,
+    /// A lower bound of the agreed offset, from the agreed time that an earlier process has stored.
+    stored_offset: Option<ClockOffset>,
+    /// The lowest offset that any node's clock has had since the start.
+    slowest_offset: ClockOffset,
+}
+
+/// The times on which a node can rely while no majority of the clocks has agreed, in milliseconds since 1970.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ClockBounds {
+    /// A time that has certainly passed, or 0 if none is known.
+    pub passed_ms: u64,
+    /// A time that no known clock has been behind since the start. It advances with the monotonic clock.
+    pub slowest_ms: u64,
 }
 
 /// The wall time on which a majority of the nodes' clocks agree, expressed as an offset from this
@@ -63,8 +79,8 @@ pub struct ClusterClock {
 pub struct AgreedClock {
     /// The offset to add to the monotonic time in milliseconds.
     pub offset_ms: i64,
-    /// Whether a majority of the nodes' clocks has agreed on this time. Until then no version
-    /// expires, because an expiry takes effect in every zone.
+    /// Whether a majority of the nodes' clocks has agreed on this time. Until then versions expire
+    /// only within [`ClusterClock::bounds`], because an expiry takes effect in every zone.
     pub is_certain: bool,
 }
 
@@ -91,7 +107,29 @@ impl ClusterClock {
             peers: BTreeMap::new(),
             agreed_offset: None,
             is_adopted: false,
+            stored_offset: None,
+            slowest_offset: ClockOffset::MAX,
         }
+    }
+
+    /// Returns the agreed time to store for the next start, or else its lower bound.
+    pub fn time_to_store_ms(&self, mono_ns: u64) -> Option<u64> {
+        let known = self.agreed_offset.or(self.stored_offset)?;
+        Some(AgreedClock::wall_ms_at(known, mono_ns))
+    }
+
+    /// Continues from the result of [`Self::time_to_store_ms`] in an earlier process.
+    pub fn resume_from(&mut self, mono_ns: u64, stored_ms: u64) {
+        self.stored_offset = Some(offset(mono_ns, stored_ms));
+    }
+
+    /// Returns the bounds at `mono_ns`, or `None` if a majority has agreed on the time.
+    pub fn bounds(&self, mono_ns: u64) -> Option<ClockBounds> {
+        let at = |known| AgreedClock::wall_ms_at(known, mono_ns);
+        self.agreed_offset.is_none().then(|| ClockBounds {
+            passed_ms: self.stored_offset.map_or(0, at),
+            slowest_ms: at(self.slowest_offset.min(self.local_offset())),
+        })
     }
 
     /// Sets the nodes of the cluster, including this one, and discards the samples of all other
@@ -112,6 +150,7 @@ impl ClusterClock {
         let sample =
             (report.wall_ms > 0).then(|| ClockSample::next(known.flatten(), mono_ns, report));
         self.peers.insert(from, sample);
+        self.record_slowest(sample);
         let had_agreement = self.agreed_offset.is_some();
         if report.agreed_ms > 0 && (self.is_adopted || !had_agreement) {
             self.agreed_offset = self
@@ -144,6 +183,12 @@ impl ClusterClock {
             ..ClockReport::default()
         };
         self.local = Some(ClockSample::next(self.local, now.mono_ns, report));
+        self.record_slowest(self.local);
+    }
+
+    fn record_slowest(&mut self, sample: Option<ClockSample>) {
+        let offsets = sample.iter().map(ClockSample::estimated_offset);
+        self.slowest_offset = offsets.fold(self.slowest_offset, ClockOffset::min);
     }
 
     /// Samples the local clock and returns the report to send to other nodes.
@@ -221,11 +266,12 @@ impl ClusterClock {
     }
 
     /// Returns the clock offset on which a majority last agreed. Before the first agreement,
-    /// returns the median of all samples as an estimate.
+    /// returns the median of all samples as an estimate, unless that is known to be in the past.
     fn agreed_or_estimate(&self) -> ClockOffset {
         let all = self.samples().map(|(_, clock)| clock.estimated_offset());
         let guess = || median(all.collect(), self.local_offset()).unwrap_or_default();
-        self.agreed_offset.unwrap_or_else(guess)
+        let earliest = self.stored_offset.unwrap_or(ClockOffset::MIN);
+        self.agreed_offset.unwrap_or_else(|| guess().max(earliest))
     }
 
     /// Returns the wall clock offset that this node uses: that of its own clock if it is close to
@@ -282,10 +328,10 @@ fn median(mut all: Vec<ClockOffset>, reference: ClockOffset) -> Option<ClockOffs
 
 /// The clock state that a core and its driver (the server or simulator that runs it) exchange in
 /// addition to the current time.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct DriverClockState {
-    /// Whether a majority of nodes has agreed on the wall clock. The server or simulator sets this.
-    pub(crate) is_certain: bool,
+    /// Set until a majority of nodes has agreed on the wall clock. The server or simulator sets this.
+    pub(crate) unconfirmed: Option<ClockBounds>,
     /// The largest timestamp of any op id in this core's shards. The server or simulator reads this
     /// (see `time::op_id_clock`).
     pub(crate) stamp_ms: u64,
@@ -293,13 +339,10 @@ pub(crate) struct DriverClockState {
     pub(crate) issued_ms: u64,
 }
 
-impl Default for DriverClockState {
-    fn default() -> Self {
-        Self {
-            is_certain: true,
-            stamp_ms: 0,
-            issued_ms: 0,
-        }
+impl DriverClockState {
+    /// Returns whether a majority of nodes has agreed on the wall clock.
+    pub(crate) const fn is_certain(&self) -> bool {
+        self.unconfirmed.is_none()
     }
 }
 

@@ -86,13 +86,12 @@ impl Core {
     /// Proposes a single-shard transaction as one log entry. Any other starts a two-phase commit.
     pub(super) fn start_commit(&mut self, routed: RoutedRequest, transaction: Transaction) {
         let actions = transaction.then.iter().chain(&transaction.otherwise);
-        let can_begin = self.with_group(routed.group, |replica, node, tracker| {
-            admit_transaction(&replica.group, node, tracker, &routed, actions)
-        });
-        if !can_begin {
+        let Some(group) = self.groups.group(routed.group) else {
             return;
-        }
-        if let Err(error) = NodeContext::check_transaction(&transaction) {
+        };
+        let admitted = admit_transaction(group, &self.node, actions)
+            .or_else(|error| group.review_rejection(&self.node, transaction.op_id, error));
+        if let Err(error) = admitted.and_then(|()| NodeContext::check_transaction(&transaction)) {
             self.tracker.respond(routed.origin, Err(error));
             return;
         }
@@ -417,9 +416,21 @@ impl Core {
     /// Aborts a transaction attempt, so that none of its writes take effect. No commit decision has
     /// been made, and none can be made afterwards.
     fn abort_attempt(&mut self, id: TransactionId, error: Error) {
-        if let Some(attempt) = self.coordinations.close(id) {
-            self.finish_aborted_attempt(id, attempt, error);
-        }
+        let Some(attempt) = self.coordinations.close(id) else {
+            return;
+        };
+
+        // A participant may have rejected this attempt because of the writes of an earlier one.
+        let op_id = attempt.transaction.op_id;
+        let error = match self.groups.group(attempt.anchor) {
+            Some(anchor) => anchor.review_rejection(&self.node, op_id, error).err(),
+            None => Some(error),
+        };
+        self.finish_aborted_attempt(
+            id,
+            attempt,
+            error.unwrap_or(Error::OutcomeUnknown { op_id }),
+        );
     }
 
     fn finish_aborted_attempt(

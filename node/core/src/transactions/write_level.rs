@@ -119,10 +119,9 @@ impl Core {
         zones: u16,
     ) {
         let anchor = routed.group;
-        let checked = self
-            .groups
-            .group(anchor)
-            .map_or(Ok(()), |group| check_write_level(group, &self.node, zones));
+        let checked = self.groups.group(anchor).map_or(Ok(()), |group| {
+            check_write_level(group, &self.node, transaction.op_id, zones)
+        });
         if let Err(error) = checked {
             return self.tracker.respond(routed.origin, Err(error));
         }

@@ -12,7 +12,9 @@ use az::SaturatingAs;
 use meridian_core::Now;
 use meridian_core::ids::NodeId;
 use meridian_core::time::clock_sample::ClockReport;
-use meridian_core::time::cluster_clock::{AgreedClock, CLOCK_SKEW_MS_MAX, ClusterClock};
+use meridian_core::time::cluster_clock::{
+    AgreedClock, CLOCK_SKEW_MS_MAX, ClockBounds, ClusterClock,
+};
 use meridian_core::time::op_id_clock::OpIdClock;
 use parking_lot::Mutex;
 use rustix::time::{ClockId, clock_gettime};
@@ -118,6 +120,33 @@ impl Clock {
     /// Returns whether a majority of the nodes agree on the wall clock.
     pub(crate) fn is_certain(&self) -> bool {
         *self.is_certain.borrow()
+    }
+
+    /// Returns the times on which this node can rely, or `None` if a majority of the nodes agree on the
+    /// wall clock.
+    pub(crate) fn bounds(&self) -> Option<ClockBounds> {
+        if self.is_certain() {
+            return None;
+        }
+
+        // The agreement may have arrived without having been published yet.
+        let bounds = self.cluster.lock().bounds(read_system_clocks().mono_ns);
+        Some(bounds.unwrap_or_default())
+    }
+
+    /// Returns the time to store for the next start, if one is known.
+    pub(crate) fn time_to_store_ms(&self) -> Option<u64> {
+        self.cluster
+            .lock()
+            .time_to_store_ms(read_system_clocks().mono_ns)
+    }
+
+    /// Continues from the time that an earlier process has stored.
+    pub(crate) fn resume_from(&self, stored_ms: u64) {
+        self.cluster
+            .lock()
+            .resume_from(read_system_clocks().mono_ns, stored_ms);
+        self.recompute();
     }
 
     /// Waits until a majority of the nodes agree on the wall clock, or until `timeout` has passed.

@@ -88,6 +88,14 @@ impl Reachability {
         contact.unreachable_for(Instant::now(), level)
     }
 
+    /// Returns whether `node` is unreachable, or has sent nothing since this node learned of it.
+    pub(crate) fn is_silent(&self, node: NodeId) -> bool {
+        let contact = self.contacts().get(&node).copied();
+        contact.is_some_and(|contact| {
+            !contact.has_message || contact.at.elapsed() >= UNREACHABLE_AFTER
+        })
+    }
+
     /// Returns whether `node` has sent messages before and has now missed a heartbeat, but does not
     /// count as unreachable yet.
     pub fn is_overdue(&self, node: NodeId) -> bool {

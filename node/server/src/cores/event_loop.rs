@@ -264,10 +264,10 @@ impl CoreThread {
             self.depth.turns.fetch_add(1, Ordering::Relaxed);
             let flow = self.collect_inputs(until);
             if Instant::now() >= next_tick {
-                // Check the certainty before reading the clock, so that a clock reported as certain
-                // is the one that the nodes agreed on.
+                // Read the bounds before the clock, so that a clock without bounds is the one that the
+                // nodes agreed on.
                 self.core
-                    .set_clock_agreed(self.context.cluster.clock.is_certain());
+                    .set_clock_bounds(self.context.cluster.clock.bounds());
                 self.core
                     .set_op_id_stamp(self.context.cluster.clock.stamp_ms());
                 self.core.set_link_delays(self.links.delays());

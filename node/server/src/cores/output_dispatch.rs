@@ -195,10 +195,7 @@ impl CoreThread {
         let (engine, context) = (Arc::clone(&self.engine), Arc::clone(&self.context));
         let (cores, index) = (Weak::clone(&self.cores), self.index);
         let serve = move || {
-            let (mut ticket, result) = match (
-                released.serve_concurrently(&*engine, sharding),
-                cores.upgrade(),
-            ) {
+            let (mut ticket, result) = match (released.serve(&*engine, sharding), cores.upgrade()) {
                 (Err(error), Some(cores)) => {
                     let read = released;
                     let failed = Box::new(FailedRead {
@@ -252,7 +249,7 @@ impl CoreThread {
                 finish(read, Err(Error::Overloaded { what }));
             }
             Some(sharding) => drop(self.runtime.spawn_blocking(move || {
-                let result = read.serve_concurrently(&*engine, sharding);
+                let result = read.serve(&*engine, sharding);
                 finish(read, result);
             })),
         }

@@ -2,12 +2,13 @@
 //!
 //! A replica cannot tell how far it is behind, so the node relies on the reports of the leaders. A
 //! group without a reachable leader is left out: there is nothing to catch up with, and an isolated
-//! zone must still become ready. The result never reverts, so that a burst of writes does not take
+//! zone must still become ready. An isolated node must not. The result never reverts, so that a burst of writes does not take
 //! nodes out of a load balancer.
 
 use std::time::Duration;
 
 use futures::future::join_all;
+use meridian_core::api::request::GroupStatus;
 use meridian_core::catalog::{Catalog, Mode};
 use meridian_core::ids::NodeId;
 use meridian_proto::admin::v1 as pb;
@@ -44,8 +45,10 @@ pub async fn wait(calls: &CoreClient, own_status: &StatusProvider) {
             None => started.elapsed() >= MISSING_REPORT_TIMEOUT,
         };
         let groups = calls.group_statuses(REPORT_TIMEOUT).await;
-        let has_data = groups.is_some_and(|groups| groups.iter().all(|group| !group.disk_lost));
-        passed = if has_data && reports.iter().all(is_clear) {
+        let can_serve = groups.is_some_and(|groups| {
+            groups.iter().all(|group| !group.disk_lost) && !is_alone(calls, &groups)
+        });
+        passed = if can_serve && reports.iter().all(is_clear) {
             passed + 1
         } else {
             0
@@ -53,6 +56,19 @@ pub async fn wait(calls: &CoreClient, own_status: &StatusProvider) {
     }
     calls.status.lifecycle.mark_caught_up();
     tracing::info!("the node has caught up");
+}
+
+/// Returns whether this node has no contact with its zone, and has replicas there of which none has a leader.
+/// The health monitor reaches that result too, but needs several seconds of evidence.
+fn is_alone(calls: &CoreClient, groups: &[GroupStatus]) -> bool {
+    let zone = calls.cluster.local.zone;
+    let mut in_zone = groups
+        .iter()
+        .filter(|status| status.group.zone == zone)
+        .peekable();
+    in_zone.peek().is_some()
+        && in_zone.all(|status| status.leader.is_none())
+        && super::health::silent_neighbors(&calls.cluster).is_some()
 }
 
 /// Returns the replica reports of this node and of all connected peers.

@@ -10,4 +10,5 @@ pub mod health;
 pub mod history;
 pub mod removal;
 pub mod round_trips;
+pub mod stored_time;
 pub mod usage;

@@ -91,6 +91,15 @@ impl Request {
         )
     }
 
+    /// Returns the op id, if the request is a write or a transaction.
+    pub fn write_op_id(&self) -> Option<meridian_causal::OpId> {
+        if let Self::Shard(ShardRequest::Transact(transaction, _)) = self {
+            Some(transaction.op_id)
+        } else {
+            self.as_write().map(|write| write.op_id)
+        }
+    }
+
     /// Returns the request for a driver to submit. See [`DriverRequest::forward_to_home`].
     pub const fn with_forwarding(self, forward_to_home: bool) -> DriverRequest {
         DriverRequest {

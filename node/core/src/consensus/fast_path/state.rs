@@ -115,6 +115,11 @@ impl FastPathState {
             && unapplied.all(|entry| entry.get_entry_type() == EntryType::EntryNormal)
     }
 
+    /// Discards the record of the durable log of `replica`, which has lost entries.
+    pub(in crate::consensus) fn forget_copy(&mut self, replica: ReplicaId) {
+        self.in_term.copies.remove(&replica);
+    }
+
     /// Whether the store is an old copy that is missing entries which this replica has acknowledged.
     pub(super) fn has_lost_entries(&self, view: RaftView<'_>) -> bool {
         view.raft.raft_log.last_index() < self.lost_through

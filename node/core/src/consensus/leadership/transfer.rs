@@ -57,6 +57,9 @@ impl Group {
         }
         self.transfer.drain_ticks = 0;
         self.transfer.retry_ticks = self.election_ticks.saturating_mul(RETRY_TIMEOUTS);
+        if self.is_fit_to_lead() {
+            self.record_optional_transfer();
+        }
         self.raft.transfer_leader(next.0);
         true
     }

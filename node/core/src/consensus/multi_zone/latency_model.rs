@@ -67,6 +67,22 @@ impl LatencyModel {
             })
     }
 
+    /// Returns whether a move from `current` to `candidate` makes some of the requests clearly slower.
+    pub(super) fn slows_any(
+        &self,
+        current: ZoneId,
+        candidate: ZoneId,
+        counts: &RequestCounts,
+    ) -> bool {
+        counts.iter().any(|((zone, path), count)| {
+            let [before, after] =
+                [current, candidate].map(|leader| self.latency_us(leader, *zone, *path));
+            *count > 0
+                && self.zones.contains(zone)
+                && before * 100 < after * (100 - GAIN_PERCENT_MIN)
+        })
+    }
+
     fn is_improvement(&self, current: ZoneId, candidate: ZoneId, counts: &RequestCounts) -> bool {
         let (mut faster, mut gain_us, mut loss_us) = (0, 0, 0);
         let mut faster_min = REQUESTS_MIN;

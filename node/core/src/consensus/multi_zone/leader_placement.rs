@@ -5,9 +5,13 @@
 //! the counts every ten election timeouts. `latency_model` weighs them by the measured round trips.
 //! If those are unknown or negligible, leadership moves to a zone that sends twice as many writes as
 //! the leader's, which saves forwarding them. A leader ignores the counts for its first twenty
-//! election timeouts, so that leadership does not oscillate.
+//! election timeouts.
 //!
 //! The counts are volatile, and a new leader starts from zero.
+//!
+//! Leaders settle under a steady load, for two reasons. A leader follows only the leaders of lower shards,
+//! so no cycle of leaders can chase each other. And each move doubles both periods for the replica that
+//! made it, so that random differences between small counts stop causing moves.
 
 use std::collections::BTreeMap;
 
@@ -40,10 +44,14 @@ impl Group {
 
     /// Counts a participant's part of a transaction for the zone of its coordinator. The leaders of shards
     /// that are used together then gather in one zone, where a prepare needs only its commit's round trip.
-    pub(crate) fn count_prepare(&mut self, node: &NodeContext, origin: RequestOrigin) {
-        // Contended Redis transactions enter at the leader of shard 0, and attract their anchors. If it
-        // followed those, they would swap zones forever.
-        if self.id.shard == ShardId(0) {
+    pub(crate) fn count_prepare(
+        &mut self,
+        node: &NodeContext,
+        origin: RequestOrigin,
+        anchor: ShardId,
+    ) {
+        // Two leaders that followed each other would swap zones forever.
+        if anchor > self.id.shard {
             return;
         }
 
@@ -113,7 +121,25 @@ impl Group {
         let load = &multi_zone.write_load;
         let preferred =
             load.preferred_zone(zone, None, self.election_ticks, || self.latency_model());
-        preferred.is_none() && !load.has_gone_idle()
+        let is_known = load.requests.is_empty() || load.has_observed(self.election_ticks);
+
+        // Requests that got slower would sooner or later pull leadership back.
+        let model = self.latency_model().filter(LatencyModel::has_distant_zones);
+        let is_harmful = model
+            .zip(self.zone_of(self.replica))
+            .is_some_and(|(model, own)| model.slows_any(own, zone, &load.requests));
+        is_known && !is_harmful && preferred.is_none() && !load.has_gone_idle()
+    }
+
+    /// Records a transfer that only improves latency or balance.
+    pub(in crate::consensus) fn record_optional_transfer(&mut self) {
+        if let Some(multi_zone) = self
+            .multi_zone
+            .as_mut()
+            .filter(|state| state.home.is_none())
+        {
+            multi_zone.write_load.backoff.record_move();
+        }
     }
 
     /// Transfers leadership if another zone is preferred and has a voter that is ready to lead.
@@ -143,6 +169,7 @@ impl Group {
             multi_zone.write_load.tenure_ticks = 0;
         }
         if let Some(next) = candidate {
+            self.record_optional_transfer();
             self.raft.transfer_leader(next.0);
         }
     }

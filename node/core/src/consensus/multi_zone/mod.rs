@@ -34,7 +34,6 @@ use crate::catalog::Catalog;
 use crate::config::InjectedBugs;
 use crate::ids::{GroupId, ReplicaId};
 use state::MultiZoneState;
-use write_load::WriteLoadByZone;
 
 impl GroupId {
     /// Whether this is a data group with voters in several zones. False for the control group,
@@ -108,7 +107,7 @@ impl Group {
     /// replica gained or lost leadership.
     pub(super) fn reset_multi_zone_state(&mut self) {
         if let Some(multi_zone) = &mut self.multi_zone {
-            multi_zone.write_load = WriteLoadByZone::default();
+            multi_zone.write_load.restart();
         }
         self.assign_commit_groups();
     }

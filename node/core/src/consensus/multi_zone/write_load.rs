@@ -23,6 +23,37 @@ const WRITES_MIN: u64 = 32;
 /// leadership moves there.
 const WRITE_RATIO_MIN: u64 = 2;
 
+/// Maximum number of times that the tenure and the decay period are doubled. The tenure is then about ten
+/// minutes by default.
+const DOUBLINGS_MAX: u32 = 6;
+
+/// Ticks without a move after which one doubling is undone: one hour by default.
+const BACKOFF_DECAY_TICKS: usize = 72_000;
+
+/// Lengthens the observation before a move, for a replica that has recently moved leadership away.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct MoveBackoff {
+    doublings: u32,
+    ticks: usize,
+}
+
+impl MoveBackoff {
+    pub(super) fn record_move(&mut self) {
+        (self.doublings, self.ticks) = (DOUBLINGS_MAX.min(self.doublings + 1), 0);
+    }
+
+    fn tick(&mut self) {
+        self.ticks += 1;
+        if self.ticks >= BACKOFF_DECAY_TICKS {
+            (self.doublings, self.ticks) = (self.doublings.saturating_sub(1), 0);
+        }
+    }
+
+    const fn apply(self, timeouts: usize) -> usize {
+        timeouts << self.doublings
+    }
+}
+
 /// Decaying counts of the writes that a leader has received from each zone.
 #[derive(Debug, Default)]
 pub(crate) struct WriteLoadByZone {
@@ -34,10 +65,20 @@ pub(crate) struct WriteLoadByZone {
     pub(super) tenure_ticks: usize,
     /// Ticks since the per-zone write counts were last halved.
     pub(super) ticks_since_decay: usize,
+    pub(super) backoff: MoveBackoff,
 }
 
 impl WriteLoadByZone {
+    /// Discards the counts after a leadership change. The backoff outlives it.
+    pub(super) fn restart(&mut self) {
+        *self = Self {
+            backoff: self.backoff,
+            ..Self::default()
+        };
+    }
+
     pub(in crate::consensus) fn tick(&mut self) {
+        self.backoff.tick();
         self.tenure_ticks = self.tenure_ticks.saturating_add(1);
         self.ticks_since_decay = self.ticks_since_decay.saturating_add(1);
     }
@@ -54,8 +95,15 @@ impl WriteLoadByZone {
         !self.requests.is_empty() && self.requests.values().sum::<u64>() < WRITES_MIN
     }
 
+    /// Returns whether the leader has counted for long enough to act on the counts.
+    pub(super) const fn has_observed(&self, election_ticks: usize) -> bool {
+        self.tenure_ticks >= election_ticks.saturating_mul(self.backoff.apply(MIN_TENURE_TIMEOUTS))
+    }
+
     pub(super) fn decay(&mut self, election_ticks: usize) {
-        if self.ticks_since_decay < election_ticks.saturating_mul(DECAY_TIMEOUTS) {
+        if self.ticks_since_decay
+            < election_ticks.saturating_mul(self.backoff.apply(DECAY_TIMEOUTS))
+        {
             return;
         }
         self.ticks_since_decay = 0;
@@ -78,7 +126,7 @@ impl WriteLoadByZone {
         if let Some(home) = home {
             return (home != own && has_led_for(HOME_TRANSFER_TIMEOUTS)).then_some(home);
         }
-        if !has_led_for(MIN_TENURE_TIMEOUTS) {
+        if !self.has_observed(election_ticks) {
             return None;
         }
         let has_requests = self.requests.values().any(|count| *count > 0);
@@ -131,6 +179,24 @@ mod tests {
     fn write_load_is_ignored_until_the_minimum_tenure_has_passed() {
         let early = write_load(MIN_TENURE_TIMEOUTS - 1, &[(B, 1_000)]);
         assert_eq!(early.preferred_zone(A, None, TICKS, || None), None);
+    }
+
+    #[test]
+    fn each_move_doubles_the_next_tenure_until_the_replica_has_been_calm() {
+        let mut load = write_load(0, &[]);
+        let is_preferred_after = |load: &mut WriteLoadByZone, tenures: usize| {
+            load.restart();
+            load.writes.insert(B, 1_000);
+            load.tenure_ticks = tenures * MIN_TENURE_TIMEOUTS * TICKS;
+            load.preferred_zone(A, None, TICKS, || None).is_some()
+        };
+
+        load.backoff.record_move();
+        load.backoff.record_move();
+        assert!(!is_preferred_after(&mut load, 3) && is_preferred_after(&mut load, 4));
+
+        (0..BACKOFF_DECAY_TICKS).for_each(|_| load.tick());
+        assert!(!is_preferred_after(&mut load, 1) && is_preferred_after(&mut load, 2));
     }
 
     #[test]

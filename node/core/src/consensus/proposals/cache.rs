@@ -46,6 +46,11 @@ impl ProposalCache {
         }
     }
 
+    /// Returns the cached commands.
+    pub(in crate::consensus) fn commands(&self) -> impl Iterator<Item = &Command> {
+        self.entries.iter().map(|cached| &cached.command)
+    }
+
     /// Removes and returns the command of `entry`, which is about to be applied. Returns `None` if
     /// it is not cached, for example because another leader replaced the entry.
     pub(in crate::consensus) fn take(&mut self, entry: &Entry) -> Option<Command> {

@@ -72,6 +72,11 @@ impl SnapshotDownload {
         })
     }
 
+    /// Removes and returns the stored pages, because the group is being closed.
+    pub(crate) fn take_staged(&mut self) -> StagedPages {
+        std::mem::take(&mut self.staged)
+    }
+
     /// Stops fetching. A snapshot that has already replaced the old state is still installed, but Raft
     /// does not learn of it.
     pub(in crate::consensus) fn cancel(&mut self) {

@@ -15,4 +15,4 @@ mod page_reads;
 mod page_window;
 mod receive;
 pub(crate) mod send;
-mod staged_pages;
+pub(crate) mod staged_pages;

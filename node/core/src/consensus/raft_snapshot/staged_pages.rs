@@ -16,20 +16,18 @@ use crate::ids::GroupId;
 use crate::store::keys::{StagedSnapshotKey, corruption_error};
 use crate::store::write_workspace::WriteWorkspace;
 
-const SEAL_NUMBER: u64 = u64::MAX;
-
 /// The stored pages of one group.
 #[derive(Debug, Default)]
-pub(super) struct StagedPages {
+pub(crate) struct StagedPages {
     numbers: Range<u64>,
     is_sealed: bool,
 }
 
 impl StagedPages {
     /// Finds the pages that an earlier process has left.
-    pub(super) fn load(group: GroupId, read: &dyn Read) -> Result<Self, Error> {
+    pub(crate) fn load(group: GroupId, read: &dyn Read) -> Result<Self, Error> {
         let (from, _) = StagedSnapshotKey::all(group);
-        let seal = StagedSnapshotKey::encode(group, SEAL_NUMBER);
+        let seal = StagedSnapshotKey::seal(group);
         let (mut first, mut last) = (None, None);
         let stop_at = |found: &mut Option<_>, key: &[u8]| {
             *found = Some(StagedSnapshotKey::number(key));
@@ -45,11 +43,11 @@ impl StagedPages {
         })
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.numbers.is_empty()
     }
 
-    pub(super) const fn is_sealed(&self) -> bool {
+    pub(crate) const fn is_sealed(&self) -> bool {
         self.is_sealed
     }
 
@@ -65,7 +63,7 @@ impl StagedPages {
     }
 
     /// Moves the records of the oldest page into the group's state.
-    pub(super) fn install_next(
+    pub(crate) fn install_next(
         &mut self,
         group: GroupId,
         work: &mut WriteWorkspace<'_>,
@@ -87,13 +85,13 @@ impl StagedPages {
 
     pub(super) fn seal(&mut self, group: GroupId, work: &mut WriteWorkspace<'_>) {
         if !std::mem::replace(&mut self.is_sealed, true) {
-            let key = StagedSnapshotKey::encode(group, SEAL_NUMBER);
+            let key = StagedSnapshotKey::seal(group);
             work.put(key, StagedSnapshotKey::encode_record(&[]));
         }
     }
 
     /// Deletes the pages and the seal.
-    pub(super) fn discard(&mut self, group: GroupId, work: &mut WriteWorkspace<'_>) {
+    pub(crate) fn discard(&mut self, group: GroupId, work: &mut WriteWorkspace<'_>) {
         if self.is_sealed || !self.is_empty() {
             let (from, to) = StagedSnapshotKey::all(group);
             work.delete_range(from, to);

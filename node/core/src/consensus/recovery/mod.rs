@@ -6,5 +6,6 @@
 
 pub(super) mod damaged_store;
 mod forced_quorum;
+pub(super) mod lost_entries;
 mod lost_op_ids;
 pub(super) mod rollback_detection;

@@ -200,9 +200,9 @@ pub(super) fn create_successor(
     let mut keyspace = replica_placement::new_keyspace(catalog, id, "", shards, policy, nonce);
     // Fencing tokens are ordered by epoch first, so a higher epoch makes the successor's tokens
     // greater than all earlier ones.
-    let epochs = old.groups.iter().map(|group| group.id.epoch);
-    let epoch = epochs
-        .fold(catalog.recovery.epoch_floor, u32::max)
+    let epoch = old
+        .token_epoch()
+        .max(catalog.recovery.epoch_floor)
         .saturating_add(1);
     for group in &mut keyspace.groups {
         group.id.epoch = epoch;

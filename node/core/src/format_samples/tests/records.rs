@@ -173,6 +173,7 @@ fn catalog_sections(records: &mut Records) {
             .set_column(generate(0), |record| &mut record.max_bytes);
     });
     records.catalog_section(6, |catalog| catalog.user_rates = generate(0));
+    records.catalog_section(7, |catalog| catalog.deleted_epoch = 5);
 }
 
 /// Returns a catalog with all the fields that `level` stores, apart from the sections.

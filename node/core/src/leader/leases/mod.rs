@@ -2,14 +2,15 @@
 //! acquisitions that wait for it.
 //!
 //! The table is volatile and exists only on the leader. A lease gets its full TTL when it is
-//! granted, when a renewal is confirmed, and when a new leader takes over. Only a log entry ends a
-//! lease. The holder counts the TTL from before it sent its request; `docs/internals/leases.md`
+//! granted, when a renewal is confirmed, and when a new leader takes over. The previous leader may then
+//! report that less is left (`succession`). Only a log entry ends a lease.
+//! The holder counts the TTL from before it sent its request; `docs/internals/leases.md`
 //! explains why it therefore stops using the lease in time.
 //!
 //! Invariants:
 //! * no renewal is confirmed after the lease's end was proposed: the holder receives `LEASE_LOST`,
 //!   although the lease may exist for a moment longer;
-//! * the deadline of an active lease only moves forward;
+//! * the deadline of a lease that this leader has granted or renewed only moves forward;
 //! * nothing in the table outlives the leadership.
 //!
 //! `requests` and `withdrawal` handle client requests, with the help of `grant_recipients`.
@@ -20,6 +21,7 @@ pub(crate) mod attached_keys;
 pub(crate) mod grace_period;
 mod grant_recipients;
 pub(crate) mod requests;
+pub(crate) mod succession;
 mod timers;
 mod withdrawal;
 
@@ -33,6 +35,7 @@ use crate::api::request_origin::RequestOrigin;
 use crate::consensus::CleanupPacer;
 use crate::error::Error;
 use crate::limits::{LEASE_WAIT_MARGIN_MS, LEASE_WAITERS_MAX, LEASES_ENDED_MAX};
+use crate::shard::cleanup::own_ttls::OwnTtls;
 use crate::store::keys::{LeaseKey, ShardPrefix};
 use crate::time::{MS, Now};
 use grace_period::LeaseGracePeriod;
@@ -53,6 +56,8 @@ struct ActiveLease {
     /// again.
     due_ns: u64,
     is_ending: bool,
+    /// Whether this leader has neither granted nor renewed the lease.
+    is_inherited: bool,
     recipients: GrantRecipients,
 }
 
@@ -77,9 +82,11 @@ struct Offer {
 #[derive(Default)]
 pub(crate) struct LeaseTable {
     active: BTreeMap<Bytes, ActiveLease>,
-    /// Whether the leases that were stored when this leadership began have been loaded into
+    /// The term of this leadership, once the leases that were stored when it began have been loaded into
     /// `active`.
-    is_loaded: bool,
+    loaded_term: Option<u64>,
+    /// The deadlines that the previous leader has reported, by fencing token, until they are applied.
+    inherited_ns: BTreeMap<u64, u64>,
     /// A FIFO queue of acquisitions for each lease name. No queue is empty.
     queues: BTreeMap<Bytes, VecDeque<PendingAcquire>>,
     waiter_count: usize,
@@ -95,6 +102,8 @@ pub(crate) struct LeaseTable {
     pub(super) last_checked: Option<LeaseRef>,
     /// The schedule of the scans for expired versions.
     pub(super) expiry: CleanupPacer,
+    /// The versions that this leader may expire without cluster time, once it has had to.
+    own_ttls: Option<OwnTtls>,
     /// Delays new grants until any leases that were granted before the group lost its disks have
     /// expired.
     pub(crate) grace_period: LeaseGracePeriod,
@@ -108,7 +117,7 @@ impl LeaseTable {
 
     /// Returns whether the table is loaded and has neither active leases nor queued acquisitions.
     pub(super) fn is_empty(&self) -> bool {
-        self.is_loaded && self.active.is_empty() && self.waiter_count == 0
+        self.loaded_term.is_some() && self.active.is_empty() && self.waiter_count == 0
     }
 
     /// Returns whether the lease has a holder and its end has not been proposed.
@@ -146,15 +155,21 @@ impl LeaseTable {
         now: Now,
         read: &dyn Read,
         prefix: ShardPrefix,
+        term: u64,
     ) -> Result<(), Error> {
-        if self.is_loaded {
+        if self.loaded_term.is_some() {
             return Ok(());
         }
         for holding in load_leases(read, prefix)? {
-            let active = ActiveLease::from_now(&holding, now);
+            let active = ActiveLease {
+                is_inherited: true,
+                ..ActiveLease::from_now(&holding, now)
+            };
             self.active.entry(holding.lease.name).or_insert(active);
         }
-        self.is_loaded = true;
+
+        self.loaded_term = Some(term);
+        self.apply_inherited_times();
         Ok(())
     }
 
@@ -208,6 +223,7 @@ impl LeaseTable {
             return false;
         }
         active.due_ns = active.due_ns.max(fresh.due_ns);
+        active.is_inherited = false;
         active.recipients = active.recipients.with_recipient(attempt);
         true
     }
@@ -362,6 +378,7 @@ impl ActiveLease {
             token: holding.lease.token,
             due_ns: now.after_ms(holding.ttl_ms),
             is_ending: false,
+            is_inherited: false,
             recipients: GrantRecipients::ManyOrUnknown,
         }
     }

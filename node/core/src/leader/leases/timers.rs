@@ -1,10 +1,16 @@
 //! The leader's timers, which end leases and expire versions once their TTL has passed.
 
+use bytes::Bytes;
+use meridian_causal::Dot;
+
 use super::LeaseTable;
 use crate::consensus::{Group, Proposer};
+use crate::error::Error;
 use crate::limits::EXPIRE_KEYS_MAX;
 use crate::log::command::Op;
 use crate::node_context::NodeContext;
+use crate::shard::Shard;
+use crate::shard::cleanup::own_ttls::OwnTtls;
 use crate::store::keys::ShardPrefix;
 use crate::tracker::RequestTracker;
 
@@ -46,7 +52,7 @@ impl LeaseTable {
             && !is_adopting(group, node)
             && group.shard().is_some()
             && node
-                .ok_or_report(self.take_over(node.now, &*node.engine, prefix))
+                .ok_or_report(self.take_over(node.now, &*node.engine, prefix, group.term()))
                 .is_some()
     }
 
@@ -59,17 +65,15 @@ impl LeaseTable {
         cleanup_budget: &mut usize,
     ) {
         let now = node.now;
-        if !node.clock_state.is_certain {
-            return;
-        }
         let Some(credit) = self.expiry.begin_round(proposer.group(), now) else {
             return;
         };
 
         // Even without a budget, one key shows whether the shard has a backlog.
         let limit = cleanup_budget.saturating_add(credit.keys).max(1);
-        let shard = proposer.shard_mut();
-        let keys = shard.map(|shard| shard.due_keys(&*node.engine, now.wall_ms, limit));
+        let keys = proposer
+            .shard_mut()
+            .map(|shard| self.due_keys(shard, node, limit));
         let keys = keys
             .and_then(|keys| node.ok_or_report(keys))
             .unwrap_or_default();
@@ -83,6 +87,25 @@ impl LeaseTable {
         if keys.len() >= limit || keys.iter().any(|(_, dots)| dots.is_empty()) {
             self.expiry.record_backlog(proposer.group());
         }
+    }
+
+    fn due_keys(
+        &mut self,
+        shard: &mut Shard,
+        node: &NodeContext,
+        limit: usize,
+    ) -> Result<Vec<(Bytes, Vec<Dot>)>, Error> {
+        let engine = &*node.engine;
+        let Some(bounds) = node.clock_state.unconfirmed else {
+            return shard.due_keys(engine, node.now.wall_ms, limit);
+        };
+
+        let mut keys = shard.due_keys(engine, bounds.passed_ms, limit)?;
+        let own = self
+            .own_ttls
+            .get_or_insert_with(|| OwnTtls::begin(shard, bounds.slowest_ms));
+        keys.extend(own.due_keys(engine, shard.group().into(), bounds.slowest_ms, limit)?);
+        Ok(keys)
     }
 }
 

@@ -102,6 +102,19 @@ impl Command {
 }
 
 impl Op {
+    /// Returns the op id of the client's write or transaction that this operation executes, if any.
+    pub(crate) fn client_op_id(&self) -> Option<OpId> {
+        if let Self::Write(write) | Self::LeasedWrite { write, .. } = self {
+            Some(write.op_id)
+        } else if let Self::Transact(transact) = self {
+            Some(transact.op_id)
+        } else if let Self::Decide(decide) | Self::DecideWithReads(decide, ..) = self {
+            Some(decide.op_id)
+        } else {
+            None
+        }
+    }
+
     /// Returns whether anti-entropy limits how many operations of this kind are unapplied.
     pub(crate) const fn is_paced(&self) -> bool {
         matches!(

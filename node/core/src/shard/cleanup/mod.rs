@@ -16,5 +16,6 @@ mod deletion_log;
 pub mod expiry;
 pub(super) mod index_watermarks;
 pub mod lww_losers;
+pub(crate) mod own_ttls;
 pub(crate) mod stranded_tombstones;
 pub mod tombstone_gc;

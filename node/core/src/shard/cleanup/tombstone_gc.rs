@@ -97,6 +97,8 @@ pub struct GcHorizon<'a> {
     /// The log index up to which every mirror has copied the shard. Keys deleted after it keep
     /// their tombstones (protocol rule 24).
     pub mirrored_index: u64,
+    /// The log index up to which tombstones have been kept for their minimum time.
+    pub aged_index: u64,
 }
 
 /// The result of a scan for keys whose tombstones can be dropped.
@@ -129,7 +131,12 @@ impl Shard {
             if remaining == 0 {
                 break;
             }
-            let candidates = self.next_tombstones(read, incarnation, through, remaining)?;
+            let candidates = self.next_tombstones(
+                read,
+                Dot::new(incarnation, through),
+                horizon.aged_index,
+                remaining,
+            )?;
             remaining = remaining.saturating_sub(candidates.len());
             examined = examined.saturating_add(candidates.len());
             for key in candidates {
@@ -145,51 +152,70 @@ impl Shard {
         })
     }
 
-    /// Returns the keys of the next `limit` tombstones that `incarnation` wrote, up to sequence
-    /// number `through`.
+    /// Returns the keys of the next `limit` tombstones that one incarnation wrote, up to the write `last`.
+    /// Stops at the first tombstone that was stored after the log index `aged_index`.
     fn next_tombstones(
         &mut self,
         read: &dyn Read,
-        incarnation: Incarnation,
-        through: u64,
+        last: Dot,
+        aged_index: u64,
         limit: usize,
     ) -> Result<Vec<Bytes>, Error> {
-        let (from, to) = TombstoneKey::range_through(self.group.into(), incarnation, through);
-        let watermark = self.watermarks.tombstones(incarnation);
+        let (from, to) =
+            TombstoneKey::range_through(self.group.into(), last.incarnation, last.counter);
+        let watermark = self.watermarks.tombstones(last.incarnation);
         let from = watermark.scan_start(from);
-        let entries = if from < to {
-            scan_tombstone_index(read, (&from, &to), limit)?
+        let page = if from < to {
+            scan_tombstone_index(read, (&from, &to), aged_index, limit)?
         } else {
-            Vec::new()
+            TombstonePage::default()
         };
-        let first = entries
-            .first()
-            .map_or(from.max(to), |(first, _)| first.clone());
-        let last = entries.last().filter(|_| entries.len() >= limit);
-        watermark.record_scan(&first, last.map(|(last, _)| successor(last)));
-        Ok(entries.into_iter().map(|(_, key)| key).collect())
+
+        let first = page.first.unwrap_or(from.max(to));
+        let next = page.last.filter(|_| page.keys.len() >= limit);
+        watermark.record_scan(&first, next.map(|last| successor(&last)));
+        Ok(page.keys)
     }
 }
 
-/// Returns the first `limit` entries of the tombstone index in `[from, to)`, as pairs of store key
-/// and user key.
+/// Consecutive entries of the tombstone index.
+#[derive(Default)]
+struct TombstonePage {
+    /// The user keys of the entries.
+    keys: Vec<Bytes>,
+    /// The store keys of the first and the last entry that the scan has visited.
+    first: Option<Vec<u8>>,
+    last: Option<Vec<u8>>,
+}
+
+/// Returns the first `limit` entries of the tombstone index in `[from, to)`, up to the first one that was
+/// stored after the log index `aged_index`.
 fn scan_tombstone_index(
     read: &dyn Read,
     (from, to): (&[u8], &[u8]),
+    aged_index: u64,
     limit: usize,
-) -> Result<Vec<(Vec<u8>, Bytes)>, Error> {
-    let mut entries = Vec::new();
-    let mut outcome = Ok(());
+) -> Result<TombstonePage, Error> {
+    let (mut page, mut outcome) = (TombstonePage::default(), Ok(()));
     read.scan(from, to, &mut |store_key, record| {
-        outcome = TombstoneKey::decode_record(store_key, record)
-            .map(|key| entries.push((store_key.to_vec(), Bytes::copy_from_slice(key))));
-        if outcome.is_err() || entries.len() >= limit {
+        page.first.get_or_insert_with(|| store_key.to_vec());
+        page.last = Some(store_key.to_vec());
+        if TombstoneKey::stored_index(store_key, record).is_ok_and(|index| index > aged_index) {
+            return ControlFlow::Break(());
+        }
+
+        match TombstoneKey::decode_record(store_key, record) {
+            Ok(key) => page.keys.push(Bytes::copy_from_slice(key)),
+            Err(error) => outcome = Err(error),
+        }
+
+        if outcome.is_err() || page.keys.len() >= limit {
             ControlFlow::Break(())
         } else {
             ControlFlow::Continue(())
         }
     })?;
-    outcome.map(|()| entries)
+    outcome.map(|()| page)
 }
 
 /// Returns the dots of a key's tombstones if the key can be dropped.

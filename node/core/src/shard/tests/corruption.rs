@@ -216,6 +216,7 @@ fn read_all_records(zone: &mut TestZone) -> Result<(), Error> {
     backlog::BacklogReader::load(&zone.engine, zone.meta(), group.into())?
         .backlog(backlog::PeerPosition { peer, acked })?;
     let horizon = tombstone_gc::GcHorizon {
+        aged_index: u64::MAX,
         stable: &stable,
         peer_report: &tombstone_gc::GcReport::default(),
         mirrored_index: u64::MAX,

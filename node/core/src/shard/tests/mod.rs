@@ -241,6 +241,7 @@ impl TestZone {
             | Content::Add(_)
             | Content::AddAndExpire(_)
             | Content::SetExpiry
+            | Content::TtlChange(_)
             | Content::Fields(_)
             | Content::Members(_)
             | Content::Map(_)
@@ -393,6 +394,7 @@ impl TestZone {
             })
             .clone();
         let horizon = tombstone_gc::GcHorizon {
+            aged_index: u64::MAX,
             stable: &stable.received,
             peer_report: &stable,
             mirrored_index: u64::MAX,

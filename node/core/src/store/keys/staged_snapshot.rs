@@ -22,6 +22,11 @@ impl StagedSnapshotKey {
         key
     }
 
+    /// Returns the storage key of the empty page that marks the stored pages as complete.
+    pub fn seal(group: GroupId) -> Vec<u8> {
+        Self::encode(group, u64::MAX)
+    }
+
     /// Extracts the page number from a storage key.
     pub fn number(store_key: &[u8]) -> Result<u64, Error> {
         let number = store_key.last_chunk().copied().map(u64::from_be_bytes);

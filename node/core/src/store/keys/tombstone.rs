@@ -46,6 +46,12 @@ impl TombstoneKey {
         Bytes::from(record)
     }
 
+    /// Returns the log index at which an index entry was stored.
+    pub fn stored_index(store_key: &[u8], record: &[u8]) -> Result<u64, Error> {
+        let (header, _) = record::parse_frame(record, FORMAT).map_err(corruption_at(store_key))?;
+        Ok(header.index)
+    }
+
     /// Decodes an index entry and returns the user key that has the tombstone.
     pub fn decode_record<'r>(store_key: &[u8], record: &'r [u8]) -> Result<&'r [u8], Error> {
         record::parse_frame(record, FORMAT)

@@ -201,20 +201,28 @@ fn has_expired_certificate(tls: &NodeTls) -> bool {
 /// Returns whether this node receives no heartbeat from its zone, and either cannot serve or depends on relays
 /// to several of its nodes. A zone of two nodes that use a relay stays ready, because both are affected equally.
 fn is_cut_off(cluster: &ClusterState, shards: &ShardHealth) -> bool {
-    let (catalog, reachability) = (cluster.catalog(), &cluster.reachability);
+    silent_neighbors(cluster).is_some_and(|neighbors| {
+        let relayed = neighbors
+            .iter()
+            .filter(|id| cluster.reachability.is_relayed(**id));
+        shards.is_alone || relayed.count() > 1
+    })
+}
+
+/// Returns the other nodes of this node's zone, if there are any and all of them are silent.
+pub(super) fn silent_neighbors(cluster: &ClusterState) -> Option<Vec<NodeId>> {
     let mut neighbors = Vec::new();
-    for (id, record) in &catalog.nodes {
+    for (id, record) in &cluster.catalog().nodes {
         if *id != cluster.local.id && record.zone == cluster.local.zone && !record.is_pending_join()
         {
             neighbors.push(*id);
         }
     }
 
-    let is_silent = |id: &NodeId| reachability.unreachable_for(*id, None).is_some();
-    let relayed = neighbors.iter().filter(|id| reachability.is_relayed(**id));
-    !neighbors.is_empty()
-        && neighbors.iter().all(is_silent)
-        && (shards.is_alone || relayed.count() > 1)
+    let are_silent = neighbors
+        .iter()
+        .all(|id| cluster.reachability.is_silent(*id));
+    (are_silent && !neighbors.is_empty()).then_some(neighbors)
 }
 
 fn log_change(fault: Option<NodeFault>) {

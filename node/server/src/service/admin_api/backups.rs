@@ -219,10 +219,13 @@ impl AdminService {
         let settings =
             settings_from_wire(&catalog, ConflictPolicy::default(), request.policy.as_ref())?;
         let shards = Some(request.shards).filter(|shards| *shards > 0);
+        let epoch = request.policy.as_ref().map_or(0, |policy| policy.epoch);
+        let mut policy = keyspace_policy::from_wire(&catalog, "", request.policy)?;
+        policy.epoch = epoch;
         let create = KeyspaceCreate {
             name: request.name,
             shards: shards.map(SaturatingAs::saturating_as::<u16>),
-            policy: keyspace_policy::from_wire(&catalog, "", request.policy)?,
+            policy,
             local_zone: self.calls.cluster.local.zone,
         };
 

@@ -82,6 +82,7 @@ impl AdminService {
             memory_bytes: crate::memory::resident_bytes().unwrap_or(0),
             memory_limit_bytes: self.memory.limit_bytes().unwrap_or(0),
             clocks_apart: skewed_clocks(&calls.cluster),
+            lacks_cluster_time: !calls.cluster.clock.is_certain(),
             tls: self.tls.mode.as_str().to_owned(),
             grants: self.user_directory.enforced_policy().to_owned(),
             certificate_ends_ms: self.tls.expiry_ms().unwrap_or_default(),
