@@ -332,6 +332,7 @@ fn recovery_from_an_unfilled_replica_keeps_the_keys_of_the_old_copy() {
             "an unfilled replica has served a read"
         );
 
+        let is_unfilled = fixture.incomplete_zones().contains(&LAST);
         fixture.lose_first_two_zones();
         let plan = fixture.recover(None);
         let outlook = plan
@@ -342,7 +343,9 @@ fn recovery_from_an_unfilled_replica_keeps_the_keys_of_the_old_copy() {
         assert_eq!(outlook.lost_shards, []);
         assert!(outlook.complete_at_ms.unwrap() < switched_ms);
 
-        fixture.recover(Some(plan.id));
+        let report = fixture.recover(Some(plan.id));
+        let outlook = report.keyspaces.iter().find(|found| found.name == "data");
+        assert_eq!(outlook.unwrap().has_unexamined_transactions, is_unfilled);
         fixture.cluster.run(1_000);
         assert_eq!(fixture.read_keys(LAST), (KEYS, 0), "{mode:?}");
     }

@@ -40,7 +40,7 @@ fn resolve(world: &mut SimulatedZones, key: &str, value: &str) -> Result<Respons
         intent: WriteIntent::Context(set.read_context()),
         op_id: OpId {
             stamp_ms: world.now().wall_ms,
-            id: u128::MAX,
+            id: u128::MAX - u128::from(world.requests),
         },
         expires_at_ms: None,
     };

@@ -3,7 +3,9 @@
 //! If a majority of wall clocks is ahead, two zones may expire a key that is still live in the
 //! third. The zones must converge again afterwards.
 
-use meridian_causal::Sibling;
+use meridian_causal::{Sibling, ZoneId};
+use meridian_core::api::request::ReadLevel;
+use meridian_core::catalog::{Mode, Policy};
 use meridian_core::config::{BugSwitch, InjectedBugs};
 
 use crate::three_zones::{SimulatedZones, ZONES};
@@ -164,4 +166,23 @@ fn injected_bug_leaves_a_rate_limit_counter_without_expiry() {
         ..InjectedBugs::default()
     });
     assert!(world.siblings(0, "requests").iter().any(Sibling::is_live));
+}
+
+#[test]
+fn mirror_hides_a_value_that_has_expired_since_its_snapshot() {
+    let policy = Policy {
+        mode: Mode::Snapshot,
+        home: Some(ZoneId(1)),
+        interval_ms: 1_000,
+        ..Policy::default()
+    };
+    let mut world = SimulatedZones::with_policy(1, policy);
+    world.write_with_ttl(0, "k", "1", 10_000);
+    world.run(5_000);
+    world.isolated[0] = true;
+    assert_eq!(world.get(1, "k", ReadLevel::Eventual).unwrap(), ["1"]);
+
+    world.run(5_100);
+
+    assert!(world.get(1, "k", ReadLevel::Eventual).unwrap().is_empty());
 }

@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use meridian_causal::{Content, Hlc, OpId};
-use meridian_core::Error;
 use meridian_core::api::lease::{LeaseAcquire, LeaseRecord, LeaseRef};
+use meridian_core::api::node_condition::NodeCondition;
 use meridian_core::api::request::{
     Query, ReadResult, Request, Response, ShardRequest, Write, WriteKind,
 };
@@ -16,6 +16,7 @@ use meridian_core::reads::serve;
 use meridian_core::scripted::ScriptedNode;
 use meridian_core::store::keys::{LeaseKey, ShardPrefix};
 use meridian_core::store::record::RecordHeader;
+use meridian_core::{Error, Input};
 use meridian_storage::{Batch, Durability, Engine};
 
 use crate::cores::{Cluster, RequestResult, TICK_MS, TestScript, wraps_cluster};
@@ -535,4 +536,56 @@ fn full_lease_table_accepts_the_retry_of_an_owner_but_no_new_lease() {
         matches!(response, Some(Err(Error::Overloaded { .. }))),
         "{response:?}"
     );
+}
+
+/// Makes the leader of the lease "a" hand its shards to other nodes.
+fn transfer_leadership(world: &mut LeaseCluster) {
+    let old = world.leader("a");
+    for condition in [NodeCondition::DiskLow, NodeCondition::Healthy] {
+        let node = crate::cores::node_id(old);
+        (0..NODES).for_each(|core| world.input(core, Input::NodeCondition { node, condition }));
+        world.run(1_000);
+    }
+    assert_ne!(world.leader("a"), old);
+}
+
+/// Returns a cluster in which the lease "a" was just granted for 10 s.
+fn cluster_with_long_lease() -> (LeaseCluster, LeaseRef) {
+    let mut world = LeaseCluster::new();
+    crate::cores::finish_upgrade(&mut world);
+    let acquire = LeaseAcquire {
+        ttl_ms: 10_000,
+        ..attempt("a", 1, 1, false)
+    };
+    let id = world.send(0, Request::Shard(ShardRequest::LeaseAcquire(acquire)));
+    let lease = world.expect_granted(id);
+    (world, lease)
+}
+
+fn is_held(world: &mut LeaseCluster) -> bool {
+    let id = world.acquire(world.leader("a"), "a", 2, 0);
+    world.take_response(id) == Some(Err(Error::LeaseHeld))
+}
+
+#[test]
+fn planned_leader_changes_neither_extend_nor_shorten_a_lease() {
+    let (mut world, _) = cluster_with_long_lease();
+    (0..4).for_each(|_| transfer_leadership(&mut world));
+
+    world.run(1_900);
+    assert!(is_held(&mut world));
+    world.run(500);
+    assert!(!is_held(&mut world));
+}
+
+#[test]
+fn renewal_before_a_planned_leader_change_keeps_its_full_ttl() {
+    let (mut world, lease) = cluster_with_long_lease();
+    world.run(8_000);
+    let renewal = world.renew(0, &lease);
+    assert!(world.take_response(renewal).unwrap().is_ok());
+    transfer_leadership(&mut world);
+
+    world.run(7_900);
+    assert!(is_held(&mut world));
 }

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use meridian_causal::{CausalContext, Content, Hlc, Incarnation, OpId, ZoneId};
 use meridian_core::Error;
 use meridian_core::api::backup::{BackupRequest, RestoreBatch, RestoreProgress};
+use meridian_core::api::lease::LeaseAcquire;
 use meridian_core::api::node_condition::NodeCondition;
 use meridian_core::api::request::{
     ControlRequest, KeyspaceChange, KeyspaceCreate, ReadLevel, Request, Response, ShardRequest,
@@ -334,4 +335,60 @@ fn restore_pauses_while_any_replica_is_short_of_space() {
 
     set_condition(&mut world, 2, NodeCondition::Healthy);
     send(&mut world).unwrap();
+}
+
+fn fencing_token(world: &mut SimulatedZones, keyspace: KeyspaceId) -> u64 {
+    let acquire = LeaseAcquire {
+        keyspace,
+        name: Bytes::from_static(b"lock"),
+        ttl_ms: 1_000,
+        op_id: OpId {
+            stamp_ms: world.now().wall_ms,
+            id: keyspace.0.into(),
+        },
+        wait: false,
+    };
+    match world.request_within(
+        0,
+        Request::Shard(ShardRequest::LeaseAcquire(acquire)),
+        5_000,
+    ) {
+        Ok(Response::LeaseHeld(grant)) => grant.lease.token,
+        other => panic!("not granted: {other:?}"),
+    }
+}
+
+#[test]
+fn fencing_tokens_keep_increasing_through_restores_under_one_name() {
+    let mut world = SimulatedZones::new(1);
+    world.finish_upgrade();
+    let mut tokens = vec![fencing_token(&mut world, KeyspaceId::DEFAULT)];
+
+    for _ in 0..2 {
+        let name = "default".to_owned();
+        world
+            .request(0, ControlRequest::KeyspaceDelete { name }.into())
+            .unwrap()
+            .unwrap();
+        let keyspace = begin_restore(&mut world, "default", Mode::Async).unwrap();
+        end_restore(&mut world, keyspace, false).unwrap();
+        tokens.push(fencing_token(&mut world, keyspace));
+    }
+
+    assert!(tokens.is_sorted_by(|a, b| a < b), "{tokens:?}");
+}
+
+#[test]
+fn restore_with_an_epoch_beyond_the_range_of_fencing_tokens_is_rejected() {
+    let mut world = SimulatedZones::new(1);
+    world.finish_upgrade();
+    let mut create = keyspace_spec("copy", Mode::Async);
+    create.policy.epoch = u16::MAX.into();
+
+    let response = world.request(0, KeyspaceChange::restore(create).into());
+
+    assert!(
+        matches!(response, Some(Err(Error::InvalidArgument { .. }))),
+        "{response:?}"
+    );
 }

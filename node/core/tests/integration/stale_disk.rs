@@ -3,10 +3,11 @@
 //!
 //! The cores use in-memory engines and simulated time, and messages are delivered without delay.
 
+use meridian_causal::ZoneId;
 use meridian_core::api::peer_message::{AdmissionMessage, PeerMessage};
 use meridian_core::api::request::ReadLevel;
 use meridian_core::api::store_validity::{StoreRejection, StoreValidity};
-use meridian_core::catalog::Policy;
+use meridian_core::catalog::{Mode, Policy};
 use meridian_core::ids::NodeId;
 use meridian_core::scripted::Envelope;
 use meridian_core::{Error, Input};
@@ -185,4 +186,27 @@ fn stale_disk_is_detected_from_a_response_of_the_previous_release() {
     let from = NodeId(2);
     world.input(0, Input::Peer { from, message });
     assert_eq!(store_validity(&world), REJECTED);
+}
+
+#[test]
+fn rolled_back_sync_replica_catches_up_without_further_writes() {
+    let policy = Policy {
+        mode: Mode::Sync,
+        home: Some(ZoneId(1)),
+        ..Policy::default()
+    };
+    let mut world = SimulatedZones::with_policy(1, policy);
+    let write = |world: &mut SimulatedZones, text| {
+        let request = world.write_request(0, "k", text);
+        world.request_within(0, request, 5_000).unwrap();
+        world.run(1_000);
+    };
+    write(&mut world, "before");
+    let old = world.nodes[2].engine.durable_copy();
+    write(&mut world, "since");
+
+    world.replace_disk(2, old);
+    world.run(20_000);
+
+    assert_eq!(world.converged_values("k"), ["since"]);
 }

@@ -1,5 +1,6 @@
 //! Tests that expiry, tombstone collection and op id eviction keep up with the writes.
 
+use meridian_core::limits::TOMBSTONE_RETENTION_MS_MIN;
 use meridian_core::shard::load_meta;
 
 use super::*;
@@ -23,7 +24,11 @@ fn expired_keys_are_removed_as_fast_as_they_are_written() {
         let mut fixture = Fixture::new(zones, mode, WanCluster::default_bounds());
         fixture.run(load, 10);
         let stored = stored_keys(&mut fixture);
-        assert!((1_000..16_000).contains(&stored), "{mode:?}: {stored}");
+        let retained = load.per_second * TOMBSTONE_RETENTION_MS_MIN / 1_000;
+        assert!(
+            (1_000..16_000 + retained).contains(&stored),
+            "{mode:?}: {stored}"
+        );
 
         fixture.cluster.run(20_000);
         assert_eq!(stored_keys(&mut fixture), 0, "{mode:?}");

@@ -6,9 +6,12 @@ use meridian_core::api::catch_up::{CatchUp, CatchUpMethod};
 use meridian_core::api::inputs_outputs::Input;
 use meridian_core::api::node_condition::NodeCondition;
 use meridian_core::api::peer_message::{PeerMessage, RaftSnapshotMessage};
+use meridian_core::api::request::{AlterAction, KeyspaceAlter};
+use meridian_core::config::BugSwitch;
 use meridian_core::ids::{NodeId, ShardId};
 use meridian_core::limits::{VIEW_IDLE_MS_MAX, VIEW_LINGER_MS_MAX};
 use meridian_core::store::keys::StagedSnapshotKey;
+use meridian_sim::node::{node_id, zone_id};
 use meridian_storage::{Batch, Durability, Engine as _, Read as _};
 
 use super::*;
@@ -19,7 +22,7 @@ const OLD_KEYS: u64 = 100;
 const NEW_KEYS: u64 = 300;
 
 /// Returns a cluster whose last replica is stopped, has the old keys, and needs a snapshot for the new ones.
-fn stopped_fixture() -> Fixture {
+fn stopped_fixture(bugs: InjectedBugs) -> Fixture {
     let bounds = ConfigurableLimits {
         log_entries_max: 48,
         catch_up_bytes: 0,
@@ -27,7 +30,7 @@ fn stopped_fixture() -> Fixture {
         snapshot_page_bytes: 50_000,
         ..WanCluster::default_bounds()
     };
-    let mut fixture = Fixture::new(3, Mode::Sync, bounds);
+    let mut fixture = Fixture::with_bugs(3, Mode::Sync, bounds, bugs);
     fixture.run(Load::new(OLD_KEYS, 2_000), 1);
     fixture.cluster.run(1_000);
     fixture.cluster.stop(LAST);
@@ -38,7 +41,11 @@ fn stopped_fixture() -> Fixture {
 
 /// Returns a cluster whose last replica has the old keys, and all pages of a snapshot but the last.
 fn fixture() -> Fixture {
-    let mut fixture = stopped_fixture();
+    fixture_with(InjectedBugs::default())
+}
+
+fn fixture_with(bugs: InjectedBugs) -> Fixture {
+    let mut fixture = stopped_fixture(bugs);
     let keyspace = fixture.keyspace;
     fixture.cluster.intercept(move |envelope| {
         matches!(&envelope.message, PeerMessage::RaftSnapshot { group, body: RaftSnapshotMessage::Page { done: true, .. } }
@@ -116,7 +123,7 @@ fn view_closes_early_if_a_responsive_follower_no_longer_fetches_it() {
 
 #[test]
 fn follower_that_restarts_before_its_first_request_is_soon_offered_another_snapshot() {
-    let mut fixture = stopped_fixture();
+    let mut fixture = stopped_fixture(InjectedBugs::default());
     fixture
         .cluster
         .intercept(|envelope| matches!(envelope.message, PeerMessage::RaftSnapshot { .. }));
@@ -188,6 +195,69 @@ fn installation_resumes_after_any_crash_without_the_leader() {
         assert_eq!(stored_writes(&mut fixture), OLD_KEYS + NEW_KEYS);
         finish(&mut fixture);
     }
+}
+
+fn take_last_page(fixture: &mut Fixture) -> Input {
+    let envelope = fixture.cluster.intercepted.remove(0);
+    Input::Peer {
+        from: node_id(envelope.from),
+        message: envelope.message,
+    }
+}
+
+#[test]
+fn split_keeps_the_copy_of_a_replica_that_is_installing_a_snapshot() {
+    let mut fixture = fixture();
+    let page = take_last_page(&mut fixture);
+    fixture.cluster.drive(LAST, 0, vec![page], 2);
+    let paused = fixture.cluster.nodes[LAST].core.take();
+
+    let original = fixture.keyspace;
+    let split = KeyspaceAlter {
+        name: "data".to_owned(),
+        request: AlterAction::Split { shards: 2 },
+        local_zone: zone_id(0),
+    };
+    fixture.cluster.intercept(|_| false);
+    fixture.cluster.run(5_000);
+    fixture.cluster.call(0, Request::from(split)).unwrap();
+    fixture.cluster.run(20_000);
+    fixture.keyspace = fixture.cluster.catalog().keyspace_named("data").unwrap().id;
+    assert_ne!(fixture.keyspace, original);
+
+    // The replica learns of the split before it has installed another page, and its successors get no data.
+    let catalog = fixture.cluster.catalog();
+    fixture.cluster.intercept(move |envelope| {
+        matches!(&envelope.message, PeerMessage::Raft { group, .. } if envelope.to == LAST && group.keyspace > original)
+    });
+    fixture.cluster.nodes[LAST].core = paused;
+    fixture.cluster.input(LAST, Input::Catalog(catalog));
+    fixture.cluster.run(5_000);
+
+    assert_eq!(recover_from_last_zone(&mut fixture), []);
+    assert!((0..OLD_KEYS + NEW_KEYS).all(|number| fixture.has_write(LAST, number)));
+}
+
+/// Returns whether a read finds an old key, if it is admitted in the turn that erases the old state.
+fn finds_old_key_at_installation(read_after_erase: BugSwitch) -> bool {
+    let mut fixture = fixture_with(InjectedBugs {
+        read_after_erase,
+        ..InjectedBugs::default()
+    });
+    let page = take_last_page(&mut fixture);
+    let read = get(fixture.keyspace, &key(OLD_KEYS - 1), ReadLevel::Eventual);
+    let (id, read) = fixture.cluster.next_request(LAST, read, 1_000);
+
+    fixture.cluster.drive(LAST, 0, vec![read, page], 1);
+
+    let response = fixture.cluster.take_response(id).unwrap().unwrap();
+    value_of(&response).is_some()
+}
+
+#[test]
+fn read_that_is_admitted_as_the_installation_begins_sees_the_old_keys() {
+    assert!(finds_old_key_at_installation(BugSwitch::default()));
+    assert!(!finds_old_key_at_installation(BugSwitch::ON));
 }
 
 #[test]

@@ -3,6 +3,7 @@
 
 mod follower_commit;
 mod leader_balance;
+mod leader_placement;
 mod links;
 mod partial_failures;
 mod quorum_reads;

@@ -8,14 +8,14 @@ use meridian_causal::ZoneId;
 use meridian_core::api::inputs_outputs::OperatorNotice;
 use meridian_core::api::internal_requests::InternalResponse;
 use meridian_core::api::peer_message::{PeerMessage, ReplicationMessage};
-use meridian_core::api::request::Response;
+use meridian_core::api::request::{ControlRequest, Request, Response};
 use meridian_core::catalog::Policy;
 use meridian_core::catalog::feature_level::VersionAnnouncement;
 use meridian_core::config::{
     ClusterSeed, ConfigurableLimits, CoreConfig, InjectedBugs, NodeSeed, TimingConfig, ZoneSeed,
 };
 use meridian_core::scripted::{Envelope, Pace, Route, Script, ScriptedCluster, ScriptedNode};
-use meridian_core::{Error, Outputs};
+use meridian_core::{Error, Input, Outputs};
 
 pub(crate) use meridian_core::scripted::{TICK_MS, node_id, node_index as index};
 
@@ -46,6 +46,24 @@ macro_rules! wraps_cluster {
 }
 
 pub(crate) use wraps_cluster;
+
+/// Announces to every node that all nodes run this release.
+pub(crate) fn announce_release(cluster: &mut Cluster) {
+    let count = cluster.nodes.len();
+    for (to, other) in (0..count * count).map(|pair| (pair / count, pair % count)) {
+        let (node, announcement) = (node_id(other), Some(VersionAnnouncement::default()));
+        cluster.input(to, Input::VersionAnnounced { node, announcement });
+    }
+}
+
+/// Raises the cluster's feature level to that of this release.
+pub(crate) fn finish_upgrade(cluster: &mut Cluster) {
+    announce_release(cluster);
+    let id = cluster.send_within(0, Request::Control(ControlRequest::UpgradeFinish), 1_000);
+    let response = cluster.take_response(id);
+    assert!(matches!(response, Some(Ok(_))), "{response:?}");
+    cluster.run(2_000);
+}
 
 /// The configuration of the nodes that are started from now on, and the faults of the network.
 #[derive(Default)]

@@ -3,13 +3,11 @@
 use bytes::Bytes;
 use meridian_causal::{Content, OpId, Sibling, ZoneId};
 use meridian_core::api::request::{
-    ControlRequest, DriverRequest, Query, Read, ReadLevel, ReadResult, Receipt, Request, Response,
-    Write,
+    DriverRequest, Query, Read, ReadLevel, ReadResult, Receipt, Request, Response, Write,
 };
 use meridian_core::api::write::WriteIntent;
 use meridian_core::catalog::Policy;
 use meridian_core::catalog::Sharding;
-use meridian_core::catalog::feature_level::VersionAnnouncement;
 use meridian_core::ids::{GroupId, KeyspaceId, ShardId};
 use meridian_core::reads::serve;
 use meridian_core::scripted::Envelope;
@@ -55,26 +53,12 @@ impl SimulatedZones {
     /// Announces to every node that all nodes run this release, and raises the cluster's feature
     /// level, which enables the release's new formats and behavior.
     pub(crate) fn finish_upgrade(&mut self) {
-        self.announce_release();
-        let response = self.request(0, Request::Control(ControlRequest::UpgradeFinish));
-        assert!(matches!(response, Some(Ok(_))), "{response:?}");
-        self.run(2_000);
+        cores::finish_upgrade(self);
     }
 
     /// Announces to every node that all nodes run this release.
     pub(crate) fn announce_release(&mut self) {
-        let count = self.nodes.len();
-        for (node, other) in (0..count * count).map(|pair| (pair / count, pair % count)) {
-            let announcement = Some(VersionAnnouncement::default());
-            let node_id = cores::node_id(other);
-            self.input(
-                node,
-                Input::VersionAnnounced {
-                    node: node_id,
-                    announcement,
-                },
-            );
-        }
+        cores::announce_release(self);
     }
 
     pub(crate) fn write(&mut self, node: usize, key: &str, text: &str) -> Result<Receipt, Error> {

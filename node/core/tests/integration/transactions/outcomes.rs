@@ -145,6 +145,27 @@ fn retry_of_a_committed_transaction_is_reported_as_repeated() {
     world.assert_unlocked(&[0, 1]);
 }
 
+#[test]
+fn retry_of_a_forgotten_transaction_has_an_unknown_outcome() {
+    let mut world = TransactionCluster::new();
+    let op_id = world.op_id();
+    let request = Request::from(Transaction {
+        keyspace: KeyspaceId::DEFAULT,
+        op_id,
+        compare: Vec::new(),
+        then: [0, 1].map(|shard| put(&shard_key(shard), "new")).into(),
+        otherwise: Vec::new(),
+    });
+    world.call(0, request.clone()).unwrap();
+    for _ in 0..4 {
+        world.now_ms += world.script.bounds.op_id_age_ms;
+        world.run(LONG_MS);
+        world.assert_unlocked(&[0, 1]);
+    }
+
+    assert_eq!(world.call(0, request), Err(Error::OutcomeUnknown { op_id }));
+}
+
 /// A new shard's log is below the cluster's feature level until it has applied its first entry.
 #[test]
 fn first_transaction_of_a_new_keyspace_counts_only_the_shards_that_it_writes() {
