@@ -7,6 +7,10 @@ use std::time::Duration;
 /// would otherwise send the command again.
 pub(crate) const REDIS_ANSWER_DEFAULT: Duration = Duration::from_millis(1_800);
 
+/// The time that a Redis command gets in addition if it meets the pause of an alter or a split. The pause
+/// takes about ten round trips between zones, and longer only while a zone fails.
+pub(crate) const REDIS_ALTER_TIME: Duration = Duration::from_secs(5);
+
 /// The time that a large Redis command gets in addition, for each key or member beyond the first thousand.
 /// Applying one takes about 40 µs, and a script evaluates it several times before that.
 pub(crate) const REDIS_TIME_PER_ITEM: Duration = Duration::from_micros(200);

@@ -79,6 +79,30 @@ async fn counters_that_two_zones_initialize_and_increment_in_one_script_add_up()
 }
 
 #[tokio::test]
+async fn wait_in_an_isolated_zone_refers_to_the_last_write_after_select_and_reset() {
+    let cluster = Cluster::prepare(&[1, 1], &["--allow-fault-injection"]);
+    cluster.set_config(r#"redis_databases = ["default", "other"]"#);
+    let cluster = cluster.start_all();
+    create(&cluster, "other", "async").await;
+    let mut client = RedisTestClient::connect(&cluster, 0);
+    client.expect("set order new", "+OK").await;
+    client.expect("wait 1 1000", ":1").await;
+
+    let block = admin::FaultBlockRequest {
+        from: "a".into(),
+        to: "b".into(),
+        one_way: false,
+    };
+    cluster.admin(0).await.fault_block(block).await.unwrap();
+    client.expect("set order paid", "+OK").await;
+
+    for command in ["select 1", "select 0", "reset"] {
+        assert!(client.request(command).starts_with('+'));
+        assert_eq!(client.request("wait 1 200"), ":0", "{command}");
+    }
+}
+
+#[tokio::test]
 async fn writes_that_keep_a_ttl_keep_the_exact_deadline() {
     let cluster = start_with_long_timeout(&[1]);
     let mut client = RedisTestClient::connect(&cluster, 0);

@@ -12,9 +12,10 @@
 //! | `scan`, `scan_cursors` | operations on all keys of a keyspace; the cursors of `SCAN` |
 //! | `hash_pages` | the pages of `HSCAN`, `SSCAN` and `ZSCAN` |
 //! | `members` | single operations on a set, a sorted set or a list |
-//! | `wait` | `WAIT` |
+//! | `wait`, `last_write` | `WAIT`, and the write that it refers to |
 
 mod hash_pages;
+pub(super) mod last_write;
 mod members;
 mod reorder_buffer;
 mod retries;
@@ -24,7 +25,7 @@ pub(super) mod wait;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use az::SaturatingAs;
@@ -37,7 +38,9 @@ use meridian_node_server::redis_state::RedisState;
 use meridian_node_server::service::{CallContext, KvService, ShardOp, WireResponse};
 use meridian_proto::kv::v1 as kv;
 
-use crate::limits::{REDIS_EXTRA_TIME_MAX, REDIS_ITEMS_WITHOUT_EXTRA_TIME, REDIS_TIME_PER_ITEM};
+use crate::limits::{
+    REDIS_ALTER_TIME, REDIS_EXTRA_TIME_MAX, REDIS_ITEMS_WITHOUT_EXTRA_TIME, REDIS_TIME_PER_ITEM,
+};
 use crate::protocol::errors;
 use crate::protocol::reply::Reply;
 use reorder_buffer::ResultReorderBuffer;
@@ -58,6 +61,8 @@ pub(super) struct KeyspaceClient<'a> {
     deadline: Instant,
     /// The most keys and members that the current commands have been found to use.
     items: AtomicUsize,
+    /// Whether an alter or a split has delayed the current commands.
+    has_met_alter: AtomicBool,
 }
 
 impl<'a> KeyspaceClient<'a> {
@@ -76,6 +81,7 @@ impl<'a> KeyspaceClient<'a> {
             timeout,
             deadline: Instant::now() + timeout,
             items: AtomicUsize::new(0),
+            has_met_alter: AtomicBool::new(false),
         }
     }
 
@@ -129,7 +135,17 @@ impl<'a> KeyspaceClient<'a> {
         let items = self.items.load(Ordering::Relaxed);
         let items = items.saturating_sub(REDIS_ITEMS_WITHOUT_EXTRA_TIME);
         let extra = REDIS_EXTRA_TIME_MAX.min(REDIS_TIME_PER_ITEM * items.saturating_as::<u32>());
-        (self.deadline + extra).saturating_duration_since(Instant::now())
+        let for_alter = REDIS_ALTER_TIME * self.has_met_alter.load(Ordering::Relaxed).into();
+        (self.deadline + extra + for_alter).saturating_duration_since(Instant::now())
+    }
+
+    /// Extends the deadline if an alter or a split may have caused `error`.
+    fn allow_time_after(&self, error: &kv::Error) {
+        if error.reason == "KEYSPACE_MOVING"
+            || (error.retryable && self.service.is_switching(self.keyspace))
+        {
+            self.has_met_alter.store(true, Ordering::Relaxed);
+        }
     }
 
     /// Extends the deadline to suit commands that use this many keys and members.
@@ -166,7 +182,10 @@ impl<'a> KeyspaceClient<'a> {
                     return;
                 };
                 if let (Err(error), Some(op)) = (&mut result, ops.get(index)) {
+                    self.allow_time_after(error);
                     retries::allow_retry_after_lock(op, error);
+                    error.retryable |=
+                        error.reason == "NOT_HOME_ZONE" && self.for_mirror(op).is_some();
                     retries
                         .entry(index)
                         .or_default()
@@ -184,7 +203,30 @@ impl<'a> KeyspaceClient<'a> {
             pipeline.deliver_until(indexes.first().copied().unwrap_or_default());
             tokio::time::sleep(pause).await;
             pending = copies_for_retry(ops, &indexes, pipeline.undelivered());
+            for op in &mut pending {
+                if let Some(adapted) = self.for_mirror(op) {
+                    *op = adapted;
+                }
+            }
         }
+    }
+
+    /// Adapts a plain read to a zone that an alter has turned into a mirror since the read was built.
+    fn for_mirror(&self, op: &ShardOp) -> Option<ShardOp> {
+        let ShardOp::Get(
+            get @ kv::Get {
+                level: None,
+                stamped: false,
+                ..
+            },
+        ) = op
+        else {
+            return None;
+        };
+        Some(ShardOp::Get(kv::Get {
+            level: Some(self.mirror_read_level()?),
+            ..get.clone()
+        }))
     }
 
     /// Executes one operation and returns its result.
@@ -205,6 +247,7 @@ impl<'a> KeyspaceClient<'a> {
                 Ok(found) => return Ok(found),
                 Err(failure) => failure.into_wire(),
             };
+            backend.allow_time_after(&error);
             match retry_delay(&error).filter(|pause| *pause < backend.time_left()) {
                 Some(pause) => tokio::time::sleep(pause).await,
                 None => return Err(errors::from_service(&error)),

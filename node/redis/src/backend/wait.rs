@@ -4,7 +4,7 @@
 //! A single write is resent with the same op id and a write level that requires the requested
 //! number of zones. It takes effect only once, and the response arrives when enough zones have it.
 //! After a transaction, `WAIT` waits for all writes that the local zone has acknowledged in the
-//! keyspace.
+//! keyspace. So it does for a user who may not read the key.
 
 use std::time::{Duration, Instant};
 
@@ -15,68 +15,13 @@ use meridian_node_server::limits::DEADLINE_MAX;
 use meridian_node_server::service::{CallContext, ShardOp, WireResponse};
 use meridian_proto::kv::v1 as kv;
 
-use super::{KeyspaceClient, OpResult};
+use super::KeyspaceClient;
+use super::last_write::AwaitedWrite;
 use crate::protocol::errors;
 use crate::protocol::reply::Reply;
 
 /// The interval between two checks of the replication lag.
 const LAG_POLL_INTERVAL: Duration = Duration::from_millis(20);
-
-/// The last write of a connection, which `WAIT` refers to.
-#[derive(Clone, Debug)]
-pub(crate) enum LastWrite {
-    /// A single write that `WAIT` can resend without applying it twice. It is stored with its op id
-    /// and without its value.
-    Operation(Box<ShardOp>),
-    /// A transaction, or another command with several writes.
-    Several {
-        /// The op id timestamp of the first such command that no `WAIT` has confirmed.
-        since_ms: u64,
-        is_confirmed: bool,
-    },
-}
-
-impl LastWrite {
-    pub(crate) const fn several(since_ms: u64) -> Self {
-        Self::Several {
-            since_ms,
-            is_confirmed: false,
-        }
-    }
-
-    /// Records a later write. It does not replace a transaction that no `WAIT` has confirmed, because the
-    /// wait for that covers both.
-    pub(crate) fn record(last: &mut Option<Self>, write: Option<Self>) {
-        if write.is_some()
-            && !matches!(
-                last,
-                Some(Self::Several {
-                    is_confirmed: false,
-                    ..
-                })
-            )
-        {
-            *last = write;
-        }
-    }
-
-    /// Returns the write that `op` performed according to `result`, or `None` if it wrote nothing.
-    pub(crate) fn from_result(op: &ShardOp, result: &OpResult) -> Option<Self> {
-        match result {
-            Ok(WireResponse::Write(write)) => {
-                let op_id = write.receipt.as_ref()?.op_id.clone();
-                Some(Self::Operation(Box::new(
-                    op.with_op_id(op_id).without_value(),
-                )))
-            }
-            Ok(WireResponse::Transact(done)) if done.succeeded => {
-                Some(Self::several(done.op_id.as_ref()?.stamp_ms))
-            }
-            Ok(WireResponse::Get(_) | WireResponse::Transact(_) | WireResponse::Validate(_))
-            | Err(_) => None,
-        }
-    }
-}
 
 /// Converts the timeout argument of `WAIT`. In Redis, 0 means no timeout; here it means the maximum
 /// deadline of a request.
@@ -89,32 +34,34 @@ pub(crate) fn parse_timeout(ms: i64) -> Result<Duration, Reply> {
 }
 
 impl KeyspaceClient<'_> {
-    /// Waits until `min_zones` other zones have the connection's last write or until the timeout,
-    /// and returns the number of other zones that have it.
+    /// Waits until `min_zones` other zones have `write` or until the timeout, and returns the number of
+    /// other zones that have it.
     pub(crate) async fn wait(
         &self,
-        last_write: Option<&mut LastWrite>,
+        write: Option<&AwaitedWrite>,
         min_zones: usize,
         timeout: Duration,
-    ) -> Result<Reply, Reply> {
+    ) -> Result<usize, Reply> {
         let other_zones = self.service.zone_count(self.keyspace).saturating_sub(1);
         // Do not wait for more zones than exist.
         let min_zones = min_zones.min(other_zones);
-        let reached = match last_write {
-            None => other_zones,
-            Some(LastWrite::Operation(op)) => self.wait_for_write(op, min_zones, timeout).await?,
-            Some(LastWrite::Several {
-                since_ms,
-                is_confirmed,
-            }) => {
-                let reached = self
-                    .wait_for_all_writes(*since_ms, min_zones, timeout)
-                    .await?;
-                *is_confirmed = reached >= min_zones.max(1);
-                reached
+        let since_ms = match write {
+            None => return Ok(other_zones),
+            Some(AwaitedWrite::Unknown) => return Ok(0),
+            Some(AwaitedWrite::Operation { op, .. }) if self.may_resend(op) => {
+                return self.wait_for_write(op, min_zones, timeout).await;
+            }
+            Some(AwaitedWrite::Operation { stamp_ms, .. } | AwaitedWrite::Several { stamp_ms }) => {
+                *stamp_ms
             }
         };
-        Ok(Reply::Number(reached.saturating_as::<i64>()))
+        self.wait_for_all_writes(since_ms, min_zones, timeout).await
+    }
+
+    /// Returns whether the client may resend `op`. Its condition requires the permission to read.
+    fn may_resend(&self, op: &ShardOp) -> bool {
+        op.key()
+            .is_some_and(|key| self.service.may_read(self.keyspace, key, &self.permissions))
     }
 
     async fn wait_for_write(
@@ -210,43 +157,5 @@ impl KeyspaceClient<'_> {
             }
             tokio::time::sleep(LAG_POLL_INTERVAL).await;
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn op_id() -> kv::OpId {
-        kv::OpId {
-            stamp_ms: 7,
-            id: vec![9; 16].into(),
-        }
-    }
-
-    #[test]
-    fn last_write_is_stored_without_its_value_and_cannot_apply_again() {
-        let put = ShardOp::Put(kv::Put {
-            key: "k".into(),
-            value: vec![1; 1 << 20].into(),
-            ..kv::Put::default()
-        });
-        let result = Ok(WireResponse::Write(kv::WriteResponse {
-            receipt: Some(kv::Receipt {
-                op_id: Some(op_id()),
-                ..kv::Receipt::default()
-            }),
-            ..kv::WriteResponse::default()
-        }));
-        let Some(LastWrite::Operation(kept)) = LastWrite::from_result(&put, &result) else {
-            unreachable!("one write")
-        };
-        let ShardOp::Put(kept) = *kept else {
-            unreachable!("of the same kind")
-        };
-        assert_eq!((kept.key, kept.op_id), ("k".into(), Some(op_id())));
-        assert!(kept.value.is_empty());
-        assert_eq!(kept.intent, i32::from(kv::Intent::IfValue));
-        assert_eq!(kept.expected, vec![9; 16]);
     }
 }

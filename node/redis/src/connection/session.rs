@@ -1,7 +1,7 @@
 //! The state of one connection, and the dispatch of its commands.
 
 use std::collections::VecDeque;
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -20,7 +20,7 @@ use super::fast_path_batch::FastPathBatch;
 use super::reply_queue::ReplyQueue;
 use super::{fast_path, key_chunks, range_removal};
 use crate::RedisFrontend;
-use crate::backend::wait::LastWrite;
+use crate::backend::last_write::{AwaitedWrite, LastWrite};
 use crate::backend::{KeyspaceClient, OpResult};
 use crate::commands::{
     self, BlockingPop, CommandArgs, CommandFn, CommandHandler, CommandSpec, KeySpec, LocalCommand,
@@ -53,7 +53,7 @@ pub(crate) struct RedisSession {
     pub(crate) database: usize,
     pub(crate) queued: Option<QueuedTransaction>,
     pub(crate) watched: WatchedKeys,
-    pub(crate) last_write: Option<LastWrite>,
+    pub(crate) last_write: LastWrite,
     pub(crate) replies: Arc<ReplyQueue>,
     pub(super) reply_account: Arc<BufferAccount>,
     /// The client as the usage reports name it.
@@ -101,7 +101,7 @@ impl RedisSession {
             database: 0,
             queued: None,
             watched: WatchedKeys::default(),
-            last_write: None,
+            last_write: LastWrite::default(),
             replies,
             subscriptions: None,
             average_value_bytes: REDIS_REPLIES_BYTES_MAX / 2,
@@ -121,7 +121,11 @@ impl RedisSession {
     }
 
     pub(crate) fn backend(&self) -> KeyspaceClient<'_> {
-        let keyspace = self.frontend.keyspace(self.database).unwrap_or_default();
+        self.backend_of(self.database)
+    }
+
+    pub(super) fn backend_of(&self, database: usize) -> KeyspaceClient<'_> {
+        let keyspace = self.frontend.keyspace(database).unwrap_or_default();
         KeyspaceClient::new(
             &self.frontend.service,
             &self.frontend.redis,
@@ -133,8 +137,18 @@ impl RedisSession {
 
     /// Records a transaction, or another command with several writes, for `WAIT`.
     pub(crate) fn record_writes(&mut self) {
+        self.record_writes_in(self.selected());
+    }
+
+    pub(super) fn record_writes_in(&mut self, databases: Range<usize>) {
         let stamp_ms = self.frontend.service.calls.cluster.clock.stamp_ms();
-        LastWrite::record(&mut self.last_write, Some(LastWrite::several(stamp_ms)));
+        self.last_write
+            .record(databases, AwaitedWrite::Several { stamp_ms });
+    }
+
+    /// Returns the range that has only the selected database.
+    pub(super) const fn selected(&self) -> Range<usize> {
+        self.database..self.database + 1
     }
 
     pub(crate) fn send_reply(&self, reply: &Reply) {
@@ -234,13 +248,15 @@ impl RedisSession {
     }
 
     async fn execute_batch(&mut self, batch: FastPathBatch, started: Instant) {
-        let (mut last_write, mut bytes) = (None, 0);
+        let (mut last_write, mut bytes) = (std::mem::take(&mut self.last_write), 0);
         let mut pending = batch.ops.iter().zip(&batch.formats).zip(&batch.names);
         let on_result = |result: OpResult| {
             let Some(((op, format), (name, command_bytes))) = pending.next() else {
                 return;
             };
-            LastWrite::record(&mut last_write, LastWrite::from_result(op, &result));
+            if let Some(write) = AwaitedWrite::from_result(op, &result) {
+                last_write.record(self.selected(), write);
+            }
             let reply = format.to_reply(result);
             if let Reply::Bulk(value) = &reply {
                 bytes += value.len();
@@ -256,7 +272,7 @@ impl RedisSession {
         self.backend().execute_each(&batch.ops, on_result).await;
         let reads = batch.ops.iter().filter(|op| !op.is_write()).count();
         self.average_value_bytes = bytes.checked_div(reads).unwrap_or(self.average_value_bytes);
-        LastWrite::record(&mut self.last_write, last_write);
+        self.last_write = last_write;
     }
 
     /// Executes `command` by its general implementation. `fallback` is the same command as a single
@@ -407,7 +423,8 @@ impl RedisSession {
                 CommandArgs(&args).key(),
                 op,
             ))
-            .await?;
+            .await;
+            let result = result.inspect_err(|error| self.last_write.record_failure(error))?;
             return Ok(Some(format.to_reply(vec![result])));
         }
         self.queue_or_run(TxnStep::Data { args, keys, run })

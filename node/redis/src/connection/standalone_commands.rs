@@ -2,14 +2,15 @@
 //! entire keyspace, or have a consistency level of their own.
 
 use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use meridian_proto::kv::v1 as kv;
 
 use super::session::RedisSession;
 use crate::backend::KeyspaceClient;
+use crate::backend::last_write::AwaitedWrite;
 use crate::backend::scan::KeyListing;
-use crate::backend::wait::{self, LastWrite};
+use crate::backend::wait;
 use crate::commands::{CommandArgs, SiblingCommand, StandaloneCommand, siblings_reply};
 use crate::limits::REDIS_KEYS_BYTES_MAX;
 use crate::protocol::reply::{Reply, RespVersion};
@@ -46,32 +47,53 @@ impl RedisSession {
             StandaloneCommand::Flushdb => {
                 check_flush_options(args)?;
                 self.record_writes();
-                return self.backend().flush().await;
+                let result = self.backend().flush().await;
+                return result.inspect_err(|error| self.last_write.record_failure(error));
             }
             StandaloneCommand::Flushall => {
                 check_flush_options(args)?;
-                self.record_writes();
-                self.flush_all().await?;
+                self.record_writes_in(0..self.frontend.databases.len());
+                let result = self.flush_all().await;
+                result.inspect_err(|error| self.last_write.record_failure(error))?;
             }
             StandaloneCommand::Wait => {
                 let min_zones = usize::try_from(arguments::parse_integer(arg(1))?).unwrap_or(0);
                 let timeout = wait::parse_timeout(arguments::parse_integer(arg(2))?)?;
-                let mut last_write = self.last_write.take();
                 self.frontend
                     .blocked_clients
                     .fetch_add(1, Ordering::Relaxed);
-                let zones = self
-                    .backend()
-                    .wait(last_write.as_mut(), min_zones, timeout)
-                    .await;
-                self.last_write = last_write;
+                let zones = self.wait(min_zones, timeout).await;
                 self.frontend
                     .blocked_clients
                     .fetch_sub(1, Ordering::Relaxed);
-                return zones;
+                return zones.map(Reply::count);
             }
         }
         Ok(Reply::OK)
+    }
+
+    /// Returns the number of other zones that have the last write, in every database that it has changed.
+    async fn wait(&mut self, min_zones: usize, timeout: Duration) -> Result<usize, Reply> {
+        let (deadline, write) = (Instant::now() + timeout, self.last_write.write());
+        let databases = write.map_or_else(|| self.selected(), |_| self.last_write.databases());
+
+        let (mut fewest, mut is_confirmed) = (None, true);
+        for database in databases {
+            let backend = self.backend_of(database);
+            let Some(other_zones) = backend.service.zone_count(backend.keyspace).checked_sub(1)
+            else {
+                continue;
+            };
+            let time_left = deadline.saturating_duration_since(Instant::now());
+            let zones = backend.wait(write, min_zones, time_left).await?;
+            is_confirmed &= zones >= min_zones.min(other_zones).max(1);
+            fewest = Some(zones.min(fewest.unwrap_or(zones)));
+        }
+
+        if is_confirmed && fewest.is_some() {
+            self.last_write.confirm();
+        }
+        Ok(fewest.unwrap_or(0))
     }
 
     async fn run_sibling_command(
@@ -87,14 +109,9 @@ impl RedisSession {
         )?;
         let result = backend.execute_one(op.clone()).await;
 
-        // A write that missed its level is stored, so `WAIT` must not refer to an earlier one.
-        if result
-            .as_ref()
-            .is_err_and(|error| error.effect() != kv::Effect::None)
-        {
-            self.record_writes();
+        if let Some(write) = AwaitedWrite::from_result(&op, &result) {
+            self.last_write.record(self.selected(), write);
         }
-        LastWrite::record(&mut self.last_write, LastWrite::from_result(&op, &result));
         Ok(siblings_reply(result))
     }
 
@@ -116,7 +133,6 @@ impl RedisSession {
                 return Err(errors::unsupported(message));
             }
             self.database = database;
-            self.last_write = None;
         }
         Ok(())
     }
@@ -156,7 +172,6 @@ impl RedisSession {
         self.queued = None;
         self.subscriptions = None;
         self.watched.clear();
-        self.last_write = None;
         (self.database, self.protocol, self.name) = (0, RespVersion::default(), Bytes::new());
         let (principals, caller) = (&self.remote.principals, &self.remote.caller);
         self.principal = principals.connection_principal(caller, &self.frontend.users);

@@ -71,10 +71,8 @@ pub(crate) enum StoredValue {
 
 impl StoredValue {
     pub(crate) fn from_response(get: kv::GetResponse) -> Self {
-        let is_expired =
-            |sibling: &kv::Sibling| sibling.expires_at_ms > 0 && sibling.expires_in_ms == 0;
         let live = get.siblings.into_iter();
-        let mut live = live.filter(|sibling| !sibling.deleted && !is_expired(sibling));
+        let mut live = live.filter(|sibling| !sibling.deleted);
         match (live.next(), live.count()) {
             (None, _) => Self::Absent,
             (Some(sibling), 0) => Self::Present(RedisValue {

@@ -106,7 +106,12 @@ pub(crate) fn is_contended(error: &Reply) -> bool {
 
 /// Returns whether `error` means that the command had no effect because of its own keys or values.
 pub(crate) fn is_rejection(error: &Reply) -> bool {
-    !is_transient(error) && !has_code(error, "UNKNOWN")
+    !is_transient(error) && !is_unknown(error)
+}
+
+/// Returns whether the command may have taken effect, fully or in part.
+pub(crate) fn is_unknown(error: &Reply) -> bool {
+    has_code(error, "UNKNOWN")
 }
 
 fn has_code(error: &Reply, code: &str) -> bool {

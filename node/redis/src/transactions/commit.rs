@@ -1,19 +1,17 @@
 //! Commits one attempt of a Redis transaction: writes its buffered changes, on condition that the
 //! keys that they depend on have not changed since they were read.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use meridian_causal::parse_integer;
 use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_node_server::api_error::ApiError;
-use meridian_node_server::service::{CallContext, ShardOp, WireResponse};
+use meridian_node_server::service::{ShardOp, WireResponse};
 use meridian_proto::kv::v1 as kv;
 
-use super::injected_bugs::INJECTED_BUGS;
-use super::read_set::ReadSet;
+use super::dependencies::Dependencies;
 use super::steps::TxnStep;
-use super::watched_keys::WatchedKeys;
 use crate::backend::KeyspaceClient;
 use crate::overlay::{StoredValue, TxnOverlay};
 use crate::protocol::errors;
@@ -35,59 +33,20 @@ const REPLY_LOST: &str = "UNKNOWN the command was applied, but its reply (new co
     their current values";
 
 impl KeyspaceClient<'_> {
-    pub(crate) async fn commit(
+    /// Commits a transaction that has changes.
+    pub(super) async fn commit(
         &self,
         overlay: &TxnOverlay,
-        read_set: &ReadSet,
-        watched: &WatchedKeys,
+        dependencies: &Dependencies<'_>,
         steps: &[TxnStep],
     ) -> Result<CommitOutcome, Reply> {
-        let compared = overlay
-            .dependencies()
-            .iter()
-            .chain(watched.versions().keys());
-        let compared: BTreeSet<&Bytes> = compared
-            .chain(overlay.members.heavily_used_keys())
-            .collect();
-        let (has_changes, is_mirror) = (overlay.has_changes(), self.mirror_read_level().is_some());
-        // An unchanged key also has unchanged results.
-        let results = overlay
-            .members
-            .comparisons()
-            .filter(|results| !compared.contains(&results.key));
-        let mut compare: Vec<kv::Compare> = results
-            .map(|results| kv::Compare {
-                compare: Some(kv::compare::Compare::Members(results)),
-            })
-            .collect();
-        // One linearizable read is consistent by itself.
-        let skips_check = INJECTED_BUGS.skip_single_read_validation.is_on();
-        let unchecked_max = usize::from(!read_set.has_tentative_reads() || skips_check);
-        if !has_changes && (compared.len() + compare.len() <= unchecked_max || is_mirror) {
-            return Ok(CommitOutcome::Committed(BTreeMap::new()));
-        }
-        for key in compared {
-            let stamp = read_set.version(key).map(|version| version.stamp);
-            let Some(stamp) = stamp.filter(|stamp| !stamp.is_empty()) else {
-                // The key was read from a mirror, which returns no stamps. If this zone has since
-                // become the home zone, the next attempt gets stamps.
-                return if is_mirror {
-                    Err(self.read_only_error())
-                } else {
-                    Ok(CommitOutcome::Conflict)
-                };
+        let Some(compare) = dependencies.by_results() else {
+            // A mirror returns no stamps. If this zone has since become the home zone, the next attempt gets them.
+            return match self.mirror_read_level() {
+                Some(_) => Err(self.read_only_error()),
+                None => Ok(CommitOutcome::Conflict),
             };
-            let unchanged = kv::Unchanged {
-                key: key.clone(),
-                stamp,
-            };
-            compare.push(kv::Compare {
-                compare: Some(kv::compare::Compare::Unchanged(unchanged)),
-            });
-        }
-        if !has_changes {
-            return self.validate_reads(compare).await;
-        }
+        };
 
         let may_put_then_add = self.has_feature_level(FeatureLevel::PUT_THEN_ADD);
         let writes = overlay.actions(may_put_then_add, most_used_key(overlay, steps));
@@ -127,21 +86,6 @@ impl KeyspaceClient<'_> {
                 _ => Err(errors::from_service(&error)),
             },
         }
-    }
-
-    /// Checks that the keys of a read-only transaction are unchanged, which proves that all values
-    /// that it read were current at the same time.
-    async fn validate_reads(&self, compare: Vec<kv::Compare>) -> Result<CommitOutcome, Reply> {
-        let holds = self.read_with_retries(|timeout| {
-            let access = CallContext::new(&self.permissions, timeout);
-            self.service
-                .comparisons_hold(self.keyspace, compare.clone(), access)
-        });
-        Ok(if holds.await? {
-            CommitOutcome::Committed(BTreeMap::new())
-        } else {
-            CommitOutcome::Conflict
-        })
     }
 
     fn read_only_error(&self) -> Reply {

@@ -22,6 +22,7 @@ use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_core::limits::{KEY_SIZE_BYTES_MAX, TRANSACTION_OPERATIONS_MAX};
 
 use super::commit::CommitOutcome;
+use super::dependencies::Dependencies;
 use super::hot_keys::MarkKind;
 use super::injected_bugs::INJECTED_BUGS;
 use super::outcome::{Persistence, TxnOutcome, TxnProgress};
@@ -205,7 +206,8 @@ impl OptimisticTransaction<'_> {
         let mut read_set = ReadSet::new(self.reads);
         match self.run_and_commit(&mut read_set).await {
             Err(error) if INJECTED_BUGS.return_unvalidated_error.is_on() => Err(error),
-            // Stale data may have caused the error, for example by making a script loop.
+            // Stale data may have caused the error, for example by making a script loop. Or an alter has
+            // changed the mode to one without tentative reads.
             Err(error) if read_set.has_tentative_reads() && errors::is_rejection(&error) => {
                 self.reads = ReadMode::Linearizable;
                 Ok(Attempt::Misjudged)
@@ -217,12 +219,16 @@ impl OptimisticTransaction<'_> {
     async fn run_and_commit(&mut self, read_set: &mut ReadSet) -> Result<Attempt, Reply> {
         let (mut listings, mut time_us) = (Arc::new(KeyListings::new()), None);
         let (mut to_read, seed) = (self.initial_keys(read_set), random_seed());
+        let started_ms = self.frontend.now_ms();
         loop {
             if !to_read.all.is_empty() {
                 if self.persistence == Persistence::WithoutReads {
                     return Ok(Attempt::Ended(TxnProgress::Stopped));
                 }
                 Box::pin(self.read_keys(read_set, &to_read)).await?;
+                if read_set.has_mixed_sources() {
+                    return Ok(Attempt::Ended(TxnProgress::Conflicted));
+                }
                 let is_unchanged = |(key, version)| read_set.version(key).as_ref() == Some(version);
                 if !self.watched.versions().iter().all(is_unchanged) {
                     return Ok(Attempt::Ended(TxnProgress::Done(TxnOutcome::default())));
@@ -259,7 +265,7 @@ impl OptimisticTransaction<'_> {
                 if self.persistence == Persistence::WithoutCommit {
                     return Ok(Attempt::Ended(TxnProgress::Stopped));
                 }
-                return self.commit(execution, read_set).await;
+                return self.commit(execution, read_set, started_ms).await;
             }
             drop(execution);
             if self.backend.time_left().is_zero() {
@@ -322,30 +328,39 @@ impl OptimisticTransaction<'_> {
         &mut self,
         mut execution: UncommittedResult,
         read_set: &ReadSet,
+        started_ms: u64,
     ) -> Result<Attempt, Reply> {
-        let overlay = &execution.overlay;
+        let (backend, overlay) = (self.backend, &execution.overlay);
+        let dependencies = Dependencies::new(overlay, read_set, self.watched);
         let has_written = overlay.has_changes();
-        Ok(
-            match self
-                .backend
-                .commit(overlay, read_set, self.watched, &self.steps)
-                .await?
-            {
-                CommitOutcome::Committed(previous) => {
-                    Attempt::Ended(TxnProgress::Done(TxnOutcome {
-                        published: std::mem::take(&mut execution.published),
-                        replies: Some(execution.into_replies(&previous)),
-                        has_written,
-                        was_contended: false,
-                    }))
-                }
-                CommitOutcome::Conflict => Attempt::Ended(TxnProgress::Conflicted),
-                CommitOutcome::BlindAddFailed => {
-                    self.blind_writes = BlindWrites::None;
-                    Attempt::Misjudged
-                }
-            },
-        )
+
+        // One key may have been read before that expiry, and another after it.
+        let has_expired = dependencies.len() > 1
+            && read_set.has_expiry_in(&(started_ms..=self.frontend.now_ms()));
+        let may_lock = self.persistence > Persistence::UntilConflict;
+        let outcome = if has_expired {
+            CommitOutcome::Conflict
+        } else if has_written {
+            backend.commit(overlay, &dependencies, &self.steps).await?
+        } else if backend.validate_reads(&dependencies, may_lock).await? {
+            CommitOutcome::Committed(BTreeMap::new())
+        } else {
+            CommitOutcome::Conflict
+        };
+
+        Ok(match outcome {
+            CommitOutcome::Committed(previous) => Attempt::Ended(TxnProgress::Done(TxnOutcome {
+                published: std::mem::take(&mut execution.published),
+                replies: Some(execution.into_replies(&previous)),
+                has_written,
+                was_contended: false,
+            })),
+            CommitOutcome::Conflict => Attempt::Ended(TxnProgress::Conflicted),
+            CommitOutcome::BlindAddFailed => {
+                self.blind_writes = BlindWrites::None;
+                Attempt::Misjudged
+            }
+        })
     }
 
     /// Returns the keys that an attempt reads before it first runs the commands: the keys that

@@ -1,4 +1,4 @@
-//! Bugs that `kv-chaos redis --bug` must find. The simulator does not run the Redis front end, so they are
+//! Bugs that `kv-chaos redis` and `kv-chaos redis-reads` must find with `--bug`. The simulator does not run the Redis front end, so they are
 //! turned on in real processes. Release builds do not contain them.
 
 use std::sync::LazyLock;
@@ -13,6 +13,10 @@ pub(super) struct InjectedBugs {
     pub(super) return_unvalidated_error: BugSwitch,
     /// A forwarded transaction runs again if its response is lost.
     pub(super) rerun_lost_forward: BugSwitch,
+    /// Several shards validate collections by the results of their operations.
+    pub(super) validate_by_results: BugSwitch,
+    /// A transaction accepts reads from different snapshots of a mirror.
+    pub(super) mix_mirror_snapshots: BugSwitch,
 }
 
 pub(super) static INJECTED_BUGS: LazyLock<InjectedBugs> = LazyLock::new(|| {
@@ -22,5 +26,7 @@ pub(super) static INJECTED_BUGS: LazyLock<InjectedBugs> = LazyLock::new(|| {
         skip_single_read_validation: switch("skip-single-read-validation"),
         return_unvalidated_error: switch("return-unvalidated-error"),
         rerun_lost_forward: switch("rerun-lost-forward"),
+        validate_by_results: switch("validate-by-results"),
+        mix_mirror_snapshots: switch("mix-mirror-snapshots"),
     }
 });

@@ -10,10 +10,12 @@
 //! | `hot_keys`, `forward`, `forward_server` | contended transactions of all nodes meet at one node |
 //! | `execute` | the loop that reads keys, runs the commands (steps), commits, and retries after a conflict |
 //! | `read_set`, `steps`, `commit` | the three phases of one attempt |
+//! | `dependencies`, `validation` | the conditions on the reads; their check in a transaction without writes |
 //! | `outcome` | the result of a transaction |
 
 pub(super) mod batch;
 mod commit;
+mod dependencies;
 mod execute;
 mod forward;
 mod forward_server;
@@ -26,4 +28,5 @@ mod outcome;
 pub(super) mod read_set;
 mod schedule;
 pub(super) mod steps;
+mod validation;
 pub(super) mod watched_keys;

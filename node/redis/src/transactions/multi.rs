@@ -73,10 +73,11 @@ impl RedisSession {
         steps: Vec<TxnStep>,
         watched: &WatchedKeys,
     ) -> Result<Option<Vec<Reply>>, Reply> {
-        let backend = self.backend();
-        let outcome = backend.schedule(steps.into(), watched, self.protocol, &self.frontend);
-        let outcome = Box::pin(outcome).await?;
-        send_messages(&backend, &outcome.published.concat()).await;
+        let (backend, steps) = (self.backend(), steps.into());
+        let outcome = backend.run_transaction(&steps, watched, self.protocol, &self.frontend);
+        let outcome = Box::pin(outcome).await;
+        let outcome = outcome.inspect_err(|error| self.last_write.record_failure(error))?;
+        send_messages(&self.backend(), &outcome.published.concat()).await;
 
         if outcome.has_written {
             self.record_writes();

@@ -5,6 +5,7 @@
 //! bounded size.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -16,6 +17,7 @@ use meridian_node_server::limits::REDIS_SCRIPT_MEMORY_MAX;
 use meridian_node_server::service::{ShardOp, WireResponse};
 use meridian_proto::kv::v1 as kv;
 
+use super::injected_bugs::INJECTED_BUGS;
 use crate::backend::{KeyspaceClient, OpResult};
 use crate::limits::REDIS_READ_BATCH_BYTES_MAX;
 use crate::overlay::{FieldRequest, RedisValue, StoredValue};
@@ -30,7 +32,7 @@ pub(crate) struct KeyVersion {
     pub(super) stamp: Bytes,
     /// Whether the key exists. This is compared in addition to `stamp`, which does not change when
     /// a key expires until the expiry is written to the log.
-    exists: bool,
+    pub(super) exists: bool,
 }
 
 /// The consistency of an attempt's reads.
@@ -51,6 +53,10 @@ pub(crate) struct ReadSet {
     fields: BTreeMap<Bytes, Arc<FieldRequest>>,
     pub(super) member_results: crate::overlay::FetchedResults,
     mode: ReadMode,
+    /// Whether a read has been sent, even if it has failed.
+    has_read: bool,
+    /// The distinct sources of the reads: a mirror's snapshot, or `None` for the keyspace's groups.
+    sources: Vec<Option<kv::MirrorStamp>>,
 }
 
 impl ReadSet {
@@ -62,7 +68,25 @@ impl ReadSet {
     }
 
     pub(super) fn has_tentative_reads(&self) -> bool {
-        self.mode == ReadMode::Tentative && !self.is_empty()
+        self.mode == ReadMode::Tentative && self.has_read
+    }
+
+    /// Returns whether all keys come from one snapshot of a mirror, and are therefore consistent.
+    pub(super) fn is_one_snapshot(&self) -> bool {
+        matches!(*self.sources, [Some(_)])
+    }
+
+    /// Returns whether a mirror has served some of the reads, but not all of them from one snapshot.
+    pub(super) const fn has_mixed_sources(&self) -> bool {
+        self.sources.len() > 1
+    }
+
+    /// Returns whether a key that was read as present has its expiry time in `period_ms`. Its stamp does
+    /// not show that it has expired.
+    pub(super) fn has_expiry_in(&self, period_ms: &RangeInclusive<u64>) -> bool {
+        self.entries.values().any(|(stored, _)| {
+            matches!(stored, StoredValue::Present(RedisValue { expires_at_ms: Some(at_ms), .. }) if period_ms.contains(at_ms))
+        })
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -121,6 +145,7 @@ impl ReadSet {
         backend: &KeyspaceClient<'_>,
         keys: &[Bytes],
     ) -> Result<(), Reply> {
+        self.has_read |= !keys.is_empty();
         let template = self.get_template(backend);
         let requests: Vec<Arc<FieldRequest>> = keys
             .iter()
@@ -163,7 +188,7 @@ impl ReadSet {
                 self.member_results
                     .insert(key.clone(), (Arc::clone(&request), results.into()));
             }
-            let (mut stored, stamp) = into_entry(get);
+            let (mut stored, stamp) = self.unpack(get);
             if let StoredValue::Present(RedisValue {
                 partial: Some(partial),
                 ..
@@ -242,10 +267,9 @@ impl ReadSet {
     ) -> Result<(), Reply> {
         let keys: BTreeSet<&Bytes> = keys.filter(|key| !self.contains(key)).collect();
         let keys: Vec<Bytes> = keys.into_iter().cloned().collect();
+        self.has_read |= !keys.is_empty();
         let template = self.get_template(backend);
-        if backend.mirror_read_level().is_none()
-            && backend.has_feature_level(FeatureLevel::METADATA_READS)
-        {
+        if template.stamped && backend.has_feature_level(FeatureLevel::METADATA_READS) {
             self.insert_omitting(
                 read_keys(backend, &template, &keys, ShardOp::Metadata).await?,
                 omitted_length,
@@ -277,24 +301,37 @@ impl ReadSet {
 
     fn insert_omitting(
         &mut self,
-        found: Vec<(Bytes, (StoredValue, Bytes))>,
+        found: Vec<(Bytes, kv::GetResponse)>,
         omitted_length: fn(&[u8]) -> Option<usize>,
     ) {
-        for (key, (stored, stamp)) in found {
+        for (key, get) in found {
+            let (stored, stamp) = self.unpack(get);
             self.entries
                 .insert(key, (stored.omit_content(omitted_length), stamp));
         }
     }
+
+    /// Records the source of `get`, and returns its value and its stamp.
+    fn unpack(&mut self, mut get: kv::GetResponse) -> (StoredValue, Bytes) {
+        if INJECTED_BUGS.mix_mirror_snapshots.is_on() {
+            self.sources.clear();
+        }
+        if !self.sources.contains(&get.mirror) {
+            self.sources.push(get.mirror);
+        }
+
+        let stamp = std::mem::take(&mut get.stamp);
+        (StoredValue::from_response(get), stamp)
+    }
 }
 
-/// Reads `keys` concurrently, and returns each key's stored value and its version stamp (a token
-/// with which the commit detects changes).
+/// Reads `keys` concurrently, and returns each key with its response.
 async fn read_keys(
     backend: &KeyspaceClient<'_>,
     template: &kv::Get,
     keys: &[Bytes],
     operation: fn(kv::Get) -> ShardOp,
-) -> Result<Vec<(Bytes, (StoredValue, Bytes))>, Reply> {
+) -> Result<Vec<(Bytes, kv::GetResponse)>, Reply> {
     if keys.is_empty() {
         return Ok(Vec::new());
     }
@@ -303,7 +340,7 @@ async fn read_keys(
     let results = backend.execute_all(&gets).await;
     keys.iter()
         .zip(results)
-        .map(|(key, result)| Ok((key.clone(), into_entry(into_get(result)?))))
+        .map(|(key, result)| Ok((key.clone(), into_get(result)?)))
         .collect()
 }
 
@@ -361,9 +398,4 @@ fn into_get(result: OpResult) -> Result<kv::GetResponse, Reply> {
         ));
     };
     Ok(get)
-}
-
-fn into_entry(mut get: kv::GetResponse) -> (StoredValue, Bytes) {
-    let stamp = std::mem::take(&mut get.stamp);
-    (StoredValue::from_response(get), stamp)
 }

@@ -11,6 +11,7 @@
 //! hot keys, such as those of a job queue, between nodes again.
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use super::execute::pause_after;
 use super::hot_keys::MarkKind;
@@ -19,13 +20,41 @@ use super::steps::TxnStep;
 use super::watched_keys::WatchedKeys;
 use crate::RedisFrontend;
 use crate::backend::KeyspaceClient;
-use crate::limits::REDIS_FORWARD_HOPS_MAX;
+use crate::limits::{REDIS_ALTER_TIME, REDIS_FORWARD_HOPS_MAX};
 use crate::protocol::errors;
 use crate::protocol::reply::{Reply, RespVersion};
 
 impl KeyspaceClient<'_> {
-    /// Runs the transaction of a client of this node, whose replies are encoded for `protocol`.
-    pub(super) async fn schedule(
+    /// Runs the transaction of a client of this node, whose replies are encoded for `protocol`. Starts again
+    /// after a failure without effect that an alter or a split may have caused.
+    pub(super) async fn run_transaction(
+        &self,
+        steps: &Arc<[TxnStep]>,
+        watched: &WatchedKeys,
+        protocol: RespVersion,
+        frontend: &RedisFrontend,
+    ) -> Result<TxnOutcome, Reply> {
+        let (service, started) = (self.service, Instant::now());
+        loop {
+            let (backend, id) = (self.with_new_deadline(), service.keyspace_id(self.keyspace));
+            let error = match backend
+                .schedule(Arc::clone(steps), watched, protocol, frontend)
+                .await
+            {
+                Err(error) if !errors::is_unknown(&error) => error,
+                result => return result,
+            };
+
+            let has_met_alter = service.keyspace_id(self.keyspace) != id
+                || (errors::is_transient(&error) && service.is_switching(self.keyspace));
+            if !has_met_alter || started.elapsed() >= REDIS_ALTER_TIME {
+                return Err(error);
+            }
+            pause_after(1).await;
+        }
+    }
+
+    async fn schedule(
         &self,
         steps: Arc<[TxnStep]>,
         watched: &WatchedKeys,

@@ -6,16 +6,17 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use meridian_core::api::request::{LocalRequest, Response};
+use meridian_core::catalog::users::Permission;
 use meridian_core::catalog::{Keyspace, Mode};
 use meridian_core::error::Error;
-use meridian_core::ids::ShardId;
+use meridian_core::ids::{KeyspaceId, ShardId};
 use meridian_core::limits::RESPONSE_MARGIN_MS;
 use meridian_proto::kv::v1 as kv;
 
 use super::dispatch::ResponseMode;
 use super::scan::PageOptions;
 use super::transact::validation_call;
-use crate::access::Authorized;
+use crate::access::{Authorized, Permissions, ProtectedResource};
 use crate::api_error::ApiError;
 use crate::core_client::CoreCall;
 use crate::limits::RESPONSE_BYTES_DEFAULT;
@@ -151,6 +152,31 @@ impl KvService {
         self.with_keyspace(keyspace, |keyspace| keyspace.policy.mode) == Some(Mode::Sync)
     }
 
+    /// Returns the id of the keyspace that currently has this name. An alter or a split may change it.
+    pub fn keyspace_id(&self, keyspace: &str) -> Option<KeyspaceId> {
+        self.with_keyspace(keyspace, |keyspace| keyspace.id)
+    }
+
+    /// Returns whether an alter or a split has paused the keyspace's writes, to switch to its successor.
+    pub fn is_switching(&self, keyspace: &str) -> bool {
+        let is_sealing = |keyspace: &Keyspace| {
+            keyspace
+                .alter
+                .as_ref()
+                .is_some_and(|alter| alter.sealing > 0)
+        };
+        self.with_keyspace(keyspace, is_sealing).unwrap_or(false)
+    }
+
+    /// Returns whether `permissions` allow reading `key`. Unlike a request, this records no denial.
+    pub fn may_read(&self, keyspace: &str, key: &[u8], permissions: &Permissions) -> bool {
+        let is_granted = |keyspace: &Keyspace| {
+            let resource = ProtectedResource::Key(keyspace, key);
+            permissions.find_grant(Permission::Read, resource).is_some()
+        };
+        self.with_keyspace(keyspace, is_granted).unwrap_or(false)
+    }
+
     /// Returns the number of zones that store the keyspace, or 0 if it does not exist.
     pub fn zone_count(&self, keyspace: &str) -> usize {
         let zones = self.with_keyspace(keyspace, |keyspace| keyspace.policy.zones.len());
@@ -166,8 +192,7 @@ impl KvService {
         since_ms: u64,
         timeout: Duration,
     ) -> Result<usize, Error> {
-        let keyspace = self.with_keyspace(keyspace, |keyspace| keyspace.id);
-        let keyspace = keyspace.ok_or(Error::KeyspaceNotFound)?;
+        let keyspace = self.keyspace_id(keyspace).ok_or(Error::KeyspaceNotFound)?;
         let call = CoreCall {
             kind: RequestKind::Admin,
             keyspace,
@@ -233,13 +258,15 @@ impl KvService {
         page.await
     }
 
-    /// Returns whether all conditions in `compare` hold, such as that a key is unchanged. They may
-    /// span any number of shards. Each shard evaluates its conditions at a single point in time
-    /// after this call started.
+    /// Returns whether all conditions in `compare` hold, such as that a key is unchanged. Each shard
+    /// evaluates its conditions at a single point in time after this call started.
+    ///
+    /// If one shard has all conditions of `at_one_instant`, they are evaluated instead.
     pub async fn comparisons_hold(
         &self,
         keyspace: &str,
-        compare: Vec<kv::Compare>,
+        compare: &[kv::Compare],
+        at_one_instant: Option<&[kv::Compare]>,
         CallContext {
             permissions,
             timeout,
@@ -248,10 +275,17 @@ impl KvService {
         self.admit()?;
         let catalog = self.calls.cluster.catalog();
         let scope = find_scope(&self.calls, &catalog, keyspace)?.with_permissions(permissions);
-        let parts = scope
-            .split_validation(kv::Validate { compare })?
-            .into_iter();
-        let requests = parts.map(|part| validation_call(&scope, part));
+        let split = |compare: &[kv::Compare]| {
+            scope.split_validation(kv::Validate {
+                compare: compare.to_vec(),
+            })
+        };
+        let parts = match at_one_instant.map(split).transpose()? {
+            Some(parts) if parts.len() == 1 => parts,
+            Some(_) | None => split(compare)?,
+        };
+
+        let requests = parts.into_iter().map(|part| validation_call(&scope, part));
         let requests = requests.collect::<Result<_, _>>()?;
         self.validate_shards(requests, timeout).await
     }
