@@ -88,6 +88,8 @@ enum Command {
     Mirrors(meridian_chaos::processes::mirrors::MirrorsArgs),
     /// Send Redis commands while leaders are killed and partitioned, and check that each takes effect at most once.
     Redis(meridian_chaos::processes::redis::RedisArgs),
+    /// Read several keys at once through the Redis port, in every mode and through alters, and check that each read sees a real state.
+    RedisReads(meridian_chaos::processes::redis_reads::RedisReadsArgs),
     /// Check that a watch delivers every change exactly once and in order while leaders are killed.
     Watch(meridian_chaos::processes::watch::WatchArgs),
 }
@@ -263,6 +265,7 @@ fn main() -> ExitCode {
         Command::Cache(args) => return meridian_chaos::processes::cache::main(&args),
         Command::Leader(args) => return meridian_chaos::processes::failover::main(&args),
         Command::Redis(args) => return meridian_chaos::processes::redis::main(&args),
+        Command::RedisReads(args) => return meridian_chaos::processes::redis_reads::main(&args),
         Command::Mirrors(args) => return meridian_chaos::processes::mirrors::main(&args),
         Command::Lag(args) => return meridian_chaos::processes::lag::main(&args),
         Command::Watch(args) => return meridian_chaos::processes::watch::main(&args),

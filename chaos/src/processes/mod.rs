@@ -18,6 +18,7 @@
 //! * `bank_experiment` runs transactions that transfer money while nodes are killed.
 //! * `watch` checks the exact sequence of changes that a watcher receives.
 //! * `redis` checks that Redis commands take effect at most once under kills and partitions.
+//! * `redis_reads` checks that Redis reads of several keys see real states, in every mode.
 //! * `modes` measures the guarantees of each replication mode, with slow links and a zone that is
 //!   partitioned and then lost.
 //! * `cache`, `lag`, `catch_up`, `failover` and `mirrors` each measure one guarantee, on three
@@ -44,6 +45,7 @@ pub mod modes;
 mod put_load;
 pub(crate) mod recording_writer;
 pub mod redis;
+pub mod redis_reads;
 mod repeated_runs;
 mod replication_backlog;
 mod shard_leaders;

@@ -14,10 +14,10 @@ use tokio::time::timeout;
 const REPLY_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A connection to the Redis port of one node.
-pub(super) struct NonRetryingConnection(BufReader<TcpStream>);
+pub(in crate::processes) struct NonRetryingConnection(BufReader<TcpStream>);
 
 impl NonRetryingConnection {
-    pub(super) async fn open(addr: &str) -> io::Result<Self> {
+    pub(in crate::processes) async fn open(addr: &str) -> io::Result<Self> {
         let stream = timeout(REPLY_TIMEOUT, TcpStream::connect(addr)).await??;
         Ok(Self(BufReader::new(stream)))
     }
@@ -25,7 +25,10 @@ impl NonRetryingConnection {
     /// Sends commands as one pipeline, and returns the elements of all replies. A bulk string is
     /// returned without its header, and any other element is returned with its type prefix. Strings
     /// must not contain line breaks.
-    pub(super) async fn call(&mut self, commands: &[Vec<String>]) -> io::Result<Vec<String>> {
+    pub(in crate::processes) async fn call(
+        &mut self,
+        commands: &[Vec<String>],
+    ) -> io::Result<Vec<String>> {
         let mut request = String::new();
         for command in commands {
             write!(request, "*{}\r\n", command.len()).map_err(io::Error::other)?;

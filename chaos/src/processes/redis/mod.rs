@@ -12,7 +12,7 @@
 )]
 
 mod checker;
-mod connection;
+pub(super) mod connection;
 mod hot_keys;
 mod queues;
 mod workload;
