@@ -10,7 +10,9 @@ use serde::Serialize;
 
 use super::samples::{Sample, TYPE_SAMPLES};
 use super::tokens::{Token, for_each_token};
-use crate::api::peer_message::{PeerMessage, ReplicationMessage};
+use crate::api::peer_message::{
+    AdmissionMessage, PeerMessage, RaftSnapshotMessage, ReplicationMessage,
+};
 use crate::catalog::feature_level::FeatureLevel;
 use crate::consensus::conf_change::MemberChange;
 use crate::control::ControlCommand;
@@ -58,26 +60,7 @@ impl VariantLevels {
                         .map(|entry| self.of_entry(*group, entry)),
                 )
             }
-            PeerMessage::Replication {
-                body: ReplicationMessage::Effects { effects, .. },
-                ..
-            } => highest(effects.iter().map(|effect| self.of_value(&effect.content))),
-            PeerMessage::Replication {
-                body:
-                    ReplicationMessage::AntiEntropyCompareKeys { .. }
-                    | ReplicationMessage::AntiEntropyDifferences { .. },
-                ..
-            } => Ok(MessageLevel {
-                level: FeatureLevel::KEY_COMPARISON,
-                cause: ("ReplicationMessage", "AntiEntropyCompareKeys"),
-            }),
-            PeerMessage::Replication {
-                body: ReplicationMessage::CheckTombstones { .. },
-                ..
-            } => Ok(MessageLevel {
-                level: FeatureLevel::TOMBSTONE_CHECK,
-                cause: ("ReplicationMessage", "CheckTombstones"),
-            }),
+            PeerMessage::Replication { body, .. } => self.of_replication(body),
             PeerMessage::Relayed(relayed) => {
                 let envelope = MessageLevel {
                     level: if relayed.is_short_of_space.is_some() {
@@ -90,10 +73,48 @@ impl VariantLevels {
                 Ok(envelope.max(self.of_message(&relayed.message)?))
             }
             PeerMessage::Raft { .. }
-            | PeerMessage::Replication { .. }
-            | PeerMessage::RaftSnapshot { .. }
-            | PeerMessage::Admission(_) => Ok(MessageLevel::default()),
+            | PeerMessage::RaftSnapshot {
+                body:
+                    RaftSnapshotMessage::Fetch { .. }
+                    | RaftSnapshotMessage::Page { .. }
+                    | RaftSnapshotMessage::Lost { .. },
+                ..
+            }
+            | PeerMessage::Admission(
+                AdmissionMessage::Hello { .. } | AdmissionMessage::HelloResponse { .. },
+            ) => Ok(MessageLevel::default()),
         }
+    }
+
+    /// These messages have no samples. Each is listed, so that a new one does not compile without a level.
+    fn of_replication(&self, message: &ReplicationMessage) -> Result<MessageLevel, Error> {
+        let (level, variant) = match message {
+            ReplicationMessage::Effects { effects, .. } => {
+                return highest(effects.iter().map(|effect| self.of_value(&effect.content)));
+            }
+            ReplicationMessage::AntiEntropyCompareKeys { .. }
+            | ReplicationMessage::AntiEntropyDifferences { .. } => {
+                (FeatureLevel::KEY_COMPARISON, "AntiEntropyCompareKeys")
+            }
+            ReplicationMessage::CheckTombstones { .. } => {
+                (FeatureLevel::TOMBSTONE_CHECK, "CheckTombstones")
+            }
+            ReplicationMessage::Subscribe { .. }
+            | ReplicationMessage::NeedsAntiEntropy
+            | ReplicationMessage::AntiEntropyOpen { .. }
+            | ReplicationMessage::AntiEntropyOpened { .. }
+            | ReplicationMessage::AntiEntropyHashes { .. }
+            | ReplicationMessage::AntiEntropyRanges { .. }
+            | ReplicationMessage::AntiEntropyFetch { .. }
+            | ReplicationMessage::AntiEntropyStates { .. }
+            | ReplicationMessage::AntiEntropyFetchOpIds { .. }
+            | ReplicationMessage::AntiEntropyOpIds { .. }
+            | ReplicationMessage::AntiEntropyLost { .. } => return Ok(MessageLevel::default()),
+        };
+        Ok(MessageLevel {
+            level,
+            cause: ("ReplicationMessage", variant),
+        })
     }
 
     fn of_entry(&self, group: GroupId, entry: &Entry) -> Result<MessageLevel, Error> {
