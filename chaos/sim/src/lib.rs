@@ -30,6 +30,7 @@ pub mod key_prefixes;
 pub mod keyspace_history;
 mod machines;
 pub mod map_workload;
+pub mod mark_counts;
 pub mod member_workload;
 pub mod membership_plan;
 pub mod nemesis;

@@ -44,6 +44,7 @@ mod leases;
 pub mod limits;
 mod local_reads;
 pub mod log;
+pub mod marks;
 mod membership;
 pub mod mirror;
 mod node_context;

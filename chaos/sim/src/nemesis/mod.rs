@@ -5,6 +5,7 @@
 //! Every fault is undone when its duration ends, or at the latest when the run stops injecting
 //! faults and heals the cluster.
 
+pub mod aim;
 mod faults;
 
 use meridian_core::api::node_condition::NodeCondition;

@@ -8,6 +8,7 @@ use super::{collect_rust_files, root};
 /// The layers (top-level modules) of `meridian-core`, lowest first. A layer may import only from
 /// those that are listed before it.
 const LAYERS: &[&str] = &[
+    "marks",
     "ids",
     "time",
     "limits",
