@@ -17,7 +17,9 @@ use meridian_chaos::histories::check::Workload;
 use meridian_chaos::histories::check_output::check_file;
 use meridian_chaos::histories::simulator_export;
 use meridian_core::catalog::Mode;
+use meridian_core::marks::Mark;
 use meridian_sim::injected_bugs::InjectedBug;
+use meridian_sim::mark_counts::MarkCounts;
 use meridian_sim::parallel_seeds::{SwarmLimits, SwarmTotals, run_seeds};
 use meridian_sim::run::{RunReport, run};
 use meridian_sim::scenario::{RunOptions, ScenarioKind, ScenarioToggle, Topology, unmet_toggles};
@@ -52,6 +54,11 @@ enum Command {
         /// Number of seeds, each of which loses one zone.
         #[arg(long, default_value_t = 50)]
         seeds: u64,
+    },
+    /// Add up the counts that `swarm --marks` has written, and fail if any mark of the core was never reached.
+    Marks {
+        /// The file with the counts.
+        file: PathBuf,
     },
     /// Kill local node processes under load, and check that no acknowledged write is lost.
     Local(meridian_chaos::processes::KillExperimentArgs),
@@ -142,6 +149,12 @@ struct CommonArgs {
     /// transfers, late duplicates and narrow links: by-seed, always or never.
     #[arg(long, default_value = "by-seed")]
     wan: ScenarioToggle,
+    /// Whether a run has no faults, lasts four times as long, and must come to rest: by-seed, always or never.
+    #[arg(long, default_value = "by-seed")]
+    steady: ScenarioToggle,
+    /// Whether the faults may end early, after one has struck at a mark: by-seed, always or never.
+    #[arg(long, default_value = "by-seed")]
+    early_end: ScenarioToggle,
     /// The kind of run. `witness` and `disaster` use a sync keyspace, whatever --mode is.
     #[arg(long, value_enum, default_value_t)]
     scenario: ScenarioKind,
@@ -191,6 +204,9 @@ struct SwarmArgs {
     /// Stop at the first failure.
     #[arg(long)]
     first: bool,
+    /// Append how often each mark of the core was reached to this file, for `kv-chaos marks`.
+    #[arg(long)]
+    marks: Option<PathBuf>,
     #[command(flatten)]
     common: CommonArgs,
 }
@@ -238,6 +254,8 @@ impl CommonArgs {
             deaths: self.deaths,
             splits: self.splits,
             wan: self.wan,
+            steady: self.steady,
+            early_end: self.early_end,
             kind: self.scenario,
             injected_bugs,
         }
@@ -254,6 +272,7 @@ fn main() -> ExitCode {
         Command::Wan => print_report(meridian_sim::wan::report()),
         Command::Scale => print_report(meridian_sim::scale::report()),
         Command::Sim(sim) => run_sim(&sim),
+        Command::Marks { file } => check_marks(&file),
         Command::Swarm(swarm) => run_swarm(&swarm),
         Command::Local(args) => return meridian_chaos::processes::main(&args),
         Command::Drive(args) => return meridian_chaos::workloads::main(&args),
@@ -356,6 +375,13 @@ fn run_swarm(args: &SwarmArgs) -> Result<bool, std::io::Error> {
     println!("starting at seed {}", args.from);
     let totals = run_seeds(args.common.options(args.from), limits, &print_progress);
     print_summary(&totals);
+    if let Some(path) = &args.marks {
+        let mut file = std::fs::File::options()
+            .create(true)
+            .append(true)
+            .open(path)?;
+        std::io::Write::write_all(&mut file, totals.stats.marks.to_string().as_bytes())?;
+    }
     totals
         .failures
         .iter()
@@ -365,6 +391,25 @@ fn run_swarm(args: &SwarmArgs) -> Result<bool, std::io::Error> {
         .iter()
         .for_each(|(line, _)| println!("{line}"));
     Ok(totals.failures.is_empty())
+}
+
+/// Prints the counts in `file`. Returns whether every mark was reached.
+fn check_marks(file: &std::path::Path) -> std::io::Result<bool> {
+    let counts =
+        MarkCounts::parse(&std::fs::read_to_string(file)?).map_err(std::io::Error::other)?;
+    print!(
+        "{:<28} {:>7} {:>11} {:>7}\n{counts}",
+        "mark", "runs", "reached", "struck"
+    );
+
+    let missed: Vec<_> = Mark::ALL
+        .iter()
+        .filter(|mark| !counts.has_reached(**mark))
+        .collect();
+    if !missed.is_empty() {
+        println!("never reached: {missed:?}");
+    }
+    Ok(missed.is_empty())
 }
 
 fn print_progress(totals: &SwarmTotals) {

@@ -12,9 +12,12 @@ use meridian_core::catalog::feature_level::VersionAnnouncement;
 use meridian_core::ids::RequestId;
 use meridian_core::{Error, Input, Outputs};
 
+use meridian_core::marks::MarkSet;
+
 use crate::checkers::QuorumRecoveryChecker;
 use crate::cluster_clock::ClockMessage;
 use crate::event_queue::EventQueue;
+use crate::nemesis::aim::Aim;
 use crate::network::Network;
 use crate::node::{NextCoreStep, SimNode, node_id, node_index};
 use crate::rng::{RngStreams, SEC};
@@ -63,6 +66,9 @@ enum MachineEvent {
     Pause,
 }
 
+/// The downtime of a node that crashes at a mark.
+const STRIKE_DOWN_NS: u64 = SEC / 2;
+
 /// Simulated nodes with their disks, clocks and links.
 pub(super) struct Machines {
     queue: EventQueue<MachineEvent>,
@@ -74,6 +80,9 @@ pub(super) struct Machines {
     pub(super) responses: BTreeMap<RequestId, Result<Response, Error>>,
     pub(super) checker: QuorumRecoveryChecker,
     pub(super) trace: TraceWriter,
+    pub(super) aim: Aim,
+    /// The number of times that a node may still crash at a mark.
+    pub(super) strikes_left: u32,
 }
 
 impl Machines {
@@ -98,6 +107,8 @@ impl Machines {
             responses: BTreeMap::new(),
             checker,
             trace,
+            aim: Aim::new(streams, 0),
+            strikes_left: 0,
         }
     }
 
@@ -349,7 +360,9 @@ impl Machines {
                 self.queue
                     .after(ns, MachineEvent::Process { node, boot, event });
             }
+            let reached = MarkSet::take_recent();
             self.route(node, core, out)?;
+            self.strike_at(node, reached);
             match step {
                 NextCoreStep::Continue => {}
                 NextCoreStep::Idle | NextCoreStep::Write(_) => break,
@@ -363,6 +376,17 @@ impl Machines {
             }
         }
         Ok(())
+    }
+
+    /// Crashes `node` briefly, before its pending write completes, if one of the marks is a target.
+    fn strike_at(&mut self, node: usize, reached: MarkSet) {
+        if self.strikes_left > 0
+            && let Some(mark) = self.aim.strike(self.now(), reached)
+        {
+            self.strikes_left -= 1;
+            self.note(format_args!("strike n{} at {mark:?}", node + 1));
+            self.crash_after(0, node, STRIKE_DOWN_NS);
+        }
     }
 
     fn route(&mut self, node: usize, core: usize, out: Outputs) -> CheckerResult {

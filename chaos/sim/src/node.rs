@@ -36,6 +36,10 @@ use crate::disk::SimDisk;
 use crate::hardware_clock::NodeClock;
 use crate::rng::{RandomDraws, RngStreams};
 use crate::scenario::{DiskProfile, Scenario, Topology};
+use crate::violation::{CheckerResult, Violation};
+
+/// The smallest page of a Raft snapshot after the faults have been healed.
+const HEALED_PAGE_BYTES_MIN: usize = 4_096;
 
 /// How long the cluster waits after its last node is upgraded before it raises the feature level.
 const UPGRADE_WAIT_MS: u64 = 2_000;
@@ -180,6 +184,42 @@ impl SimNode {
         for slot in &mut self.slots {
             slot.core.set_link_delays(delays.clone());
         }
+    }
+
+    /// Passes the sizes of the keyspaces, by lineage, to the node's cores.
+    pub fn set_keyspace_bytes(&mut self, bytes: BTreeMap<KeyspaceId, u64>) {
+        let bytes = Arc::new(bytes);
+        for slot in &mut self.slots {
+            slot.core.set_keyspace_bytes(Arc::clone(&bytes));
+        }
+    }
+
+    /// Ends the fault of tiny pages, which prolongs Raft snapshots so that other faults can meet them. It limits a
+    /// transfer to a few kB/s, with which no replica could overtake the writes.
+    pub fn widen_snapshot_pages(&mut self) {
+        let bytes = &mut self.config.bounds.snapshot_page_bytes;
+        *bytes = HEALED_PAGE_BYTES_MIN.max(*bytes);
+        for slot in &mut self.slots {
+            slot.core.set_snapshot_page_bytes(*bytes);
+        }
+    }
+
+    /// Returns whether a core waits for a synced write.
+    pub fn is_writing(&self, core: usize) -> bool {
+        self.slots
+            .get(core)
+            .is_some_and(|slot| slot.pending_write.is_some())
+    }
+
+    /// Checks the expensive invariants of the cores that are between two turns. They must just have had a tick.
+    pub fn audit(&self, now: u64) -> CheckerResult {
+        let mut idle = self
+            .slots
+            .iter()
+            .filter(|slot| !slot.in_turn && slot.inbox.is_empty());
+        let audited = idle.try_for_each(|slot| slot.core.audit());
+        audited
+            .map_err(|problem| Violation::new("audit", now, format!("node {}: {problem}", self.id)))
     }
 
     /// Creates a node with an empty disk. The node is not started yet.
@@ -546,9 +586,7 @@ impl SimNode {
         };
         match turn.durability {
             Durability::Synced => {
-                let observed = out.observations.split_off(before);
-                let (stages, applied) = observed.into_iter().partition(is_stage);
-                out.observations.extend::<Vec<_>>(stages);
+                let applied = out.observations.split_off(before);
                 slot.pending_write = Some(PendingSyncedWrite { turn, applied });
                 NextCoreStep::Write(self.draw_sync_ns())
             }
@@ -617,13 +655,6 @@ impl SimNode {
         }
         sync + std::mem::take(&mut self.stall_ns)
     }
-}
-
-/// Returns whether an event from a core only marks a stage of a protocol, such as two-phase commit.
-/// Such an event is a point at which the simulator may crash the node, and does not report applied
-/// state.
-const fn is_stage(observation: &Observation) -> bool {
-    matches!(observation, Observation::CrashPointReached { .. })
 }
 
 impl std::fmt::Debug for SimNode {

@@ -51,7 +51,7 @@ pub fn plan_actions(scenario: &Scenario, streams: RngStreams) -> Vec<(u64, Opera
     let mut rng = streams.stream("operator.plan", 0);
     let mut actions = Vec::new();
     for number in 0..scenario.alters {
-        let at = rng.between(FIRST_ACTION_NS, scenario.duration_ns.max(FIRST_ACTION_NS));
+        let at = draw_time(scenario, &mut rng);
         let cancels = rng.chance(0.25);
         let timeout = rng.between(100, 4_000) * MS;
         actions.push((at, OperatorAction::Alter(number)));
@@ -69,11 +69,17 @@ pub fn plan_actions(scenario: &Scenario, streams: RngStreams) -> Vec<(u64, Opera
     actions
 }
 
+/// Returns the time of an alter, a split or a promotion. It is earlier in a run that may not last its whole duration.
+fn draw_time(scenario: &Scenario, rng: &mut SmallRng) -> u64 {
+    let last_ns = scenario.duration_ns >> u32::from(scenario.may_end_early);
+    rng.between(FIRST_ACTION_NS, last_ns.max(FIRST_ACTION_NS))
+}
+
 fn plan_promotions(scenario: &Scenario, streams: RngStreams) -> Vec<(u64, OperatorAction)> {
     let mut rng = streams.stream("operator.promotions", 0);
     let mut actions = Vec::new();
     for number in 0..scenario.promotions {
-        let at = rng.between(FIRST_ACTION_NS, scenario.duration_ns.max(FIRST_ACTION_NS));
+        let at = draw_time(scenario, &mut rng);
         let cancels = rng.chance(0.1);
         let timeout = rng.between(100, 4_000) * MS;
         actions.push((at, OperatorAction::Promote(number)));
@@ -88,7 +94,7 @@ fn plan_splits(scenario: &Scenario, streams: RngStreams) -> Vec<(u64, OperatorAc
     let mut rng = streams.stream("operator.splits", 0);
     let mut actions = Vec::new();
     for _ in 0..scenario.splits {
-        let at = rng.between(FIRST_ACTION_NS, scenario.duration_ns.max(FIRST_ACTION_NS));
+        let at = draw_time(scenario, &mut rng);
         actions.push((
             at,
             OperatorAction::Split(if rng.chance(0.6) { 2 } else { 3 }),
@@ -104,10 +110,7 @@ fn plan_splits(scenario: &Scenario, streams: RngStreams) -> Vec<(u64, OperatorAc
 const MEMBER_CHANGES_PER_MINUTE: u64 = 20;
 
 fn plan_member_changes(scenario: &Scenario, streams: RngStreams) -> Vec<(u64, OperatorAction)> {
-    let has_only_deaths = scenario
-        .deaths
-        .is_some_and(|plan| !plan.with_member_changes);
-    if !scenario.changes_members || scenario.retirement.is_some() || has_only_deaths {
+    if !scenario.has_member_requests() {
         return Vec::new();
     }
     let mut rng = streams.stream("operator.members", 0);

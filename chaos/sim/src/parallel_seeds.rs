@@ -8,7 +8,6 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use meridian_core::api::inputs_outputs::CrashPoint;
 use parking_lot::Mutex;
 
 use crate::nemesis::FaultKind;
@@ -177,11 +176,7 @@ impl RunStats {
             sum.0 += ok;
             sum.1 += failed;
         }
-        for (stage, (reached, crashed)) in &other.stages {
-            let sum = self.stages.entry(*stage).or_default();
-            sum.0 += reached;
-            sum.1 += crashed;
-        }
+        self.marks.add(&other.marks);
         for (kind, count) in &other.faults {
             *self.faults.entry(*kind).or_default() += count;
         }
@@ -201,16 +196,6 @@ impl RunStats {
         let levels = self.levels.iter();
         let levels = levels.map(|(name, (ok, failed))| format!("{name}={ok}({failed})"));
         format!("levels: {}", levels.collect::<Vec<_>>().join(" "))
-    }
-
-    /// Formats how often each crash point (a stage of a protocol such as two-phase commit) was
-    /// reached, followed in parentheses by how often a node was crashed there.
-    fn stages_line(&self) -> String {
-        let stages = CrashPoint::ALL.iter().map(|stage| {
-            let (reached, crashed) = self.stages.get(stage).copied().unwrap_or_default();
-            format!("{stage:?}={reached}({crashed})")
-        });
-        format!("stages: {}", stages.collect::<Vec<_>>().join(" "))
     }
 
     fn alters_line(&self) -> String {
@@ -253,7 +238,7 @@ impl RunStats {
             format!("faults: {}", faults.collect::<Vec<_>>().join(" ")),
             self.transactions_line(),
             self.levels_line(),
-            self.stages_line(),
+            self.marks.summary_line(),
             self.alters_line(),
             self.backups_line(),
             format!(

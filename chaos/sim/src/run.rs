@@ -45,6 +45,7 @@ pub fn run(options: RunOptions, trace: TraceWriter) -> RunReport {
 /// other.
 pub fn run_scenario(options: RunOptions, scenario: Scenario, trace: TraceWriter) -> RunReport {
     let topology = scenario.topology;
+    meridian_core::marks::take_counts();
     let result = catch_unwind(AssertUnwindSafe(|| match options.kind {
         ScenarioKind::Ordinary | ScenarioKind::Witness | ScenarioKind::Collections => {
             World::new(scenario, trace).run()
@@ -54,7 +55,8 @@ pub fn run_scenario(options: RunOptions, scenario: Scenario, trace: TraceWriter)
         ScenarioKind::CatchUp => catch_up::run(&scenario, catch_up::draw_plan(options.seed), trace),
     }));
     match result {
-        Ok(finished) => {
+        Ok(mut finished) => {
+            finished.stats.marks.record_run();
             let trace_error = finished.trace.finish().err();
             let trace_violation =
                 trace_error.map(|error| Violation::new("trace", 0, error.to_string()));
@@ -99,7 +101,7 @@ impl RunReport {
             .map_or_else(String::new, |bug| format!(" --plant {}", bug.name()));
         Some(format!(
             "FAIL seed={seed} topology={topology} check={check} at_ms={at} commit={commit} reproduce: kv-chaos sim --seed \
-             {seed} --seconds {seconds} --topology {topology} --mode {mode}{alters}{members}{backups}{retires}{caches}{corruption}{plant_flag}{wan}{deaths}{splits}{kind}",
+             {seed} --seconds {seconds} --topology {topology} --mode {mode}{alters}{members}{backups}{retires}{caches}{corruption}{plant_flag}{wan}{deaths}{splits}{steady}{early_end}{kind}",
             kind = match self.options.kind {
                 ScenarioKind::Ordinary => String::new(),
                 kind @ (ScenarioKind::Witness
@@ -133,6 +135,8 @@ impl RunReport {
             wan = format_flag("wan", self.options.wan),
             deaths = format_flag("deaths", self.options.deaths),
             splits = format_flag("splits", self.options.splits),
+            steady = format_flag("steady", self.options.steady),
+            early_end = format_flag("early-end", self.options.early_end),
             caches = format_flag("caches", self.options.caches),
             corruption = format_flag("corruption", self.options.corruption),
         ))

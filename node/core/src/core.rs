@@ -525,6 +525,12 @@ impl Core {
         self.node.keyspace_bytes = bytes;
     }
 
+    /// Changes the size of the pages of Raft snapshots, for the simulator.
+    #[cfg(feature = "injected-bugs")]
+    pub const fn set_snapshot_page_bytes(&mut self, bytes: usize) {
+        self.node.config.bounds.snapshot_page_bytes = bytes;
+    }
+
     /// Sets the current delays of bulk traffic between zones. The driver calls this before each tick.
     pub fn set_link_delays(&mut self, delays: LinkDelays) {
         self.node.link_delays = delays;

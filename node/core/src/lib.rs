@@ -27,6 +27,8 @@
 //! (how they are committed) and `replication` (how committed writes reach other zones).
 
 pub mod api;
+#[cfg(any(test, feature = "injected-bugs"))]
+mod audit;
 mod cancel_waiters;
 pub mod catalog;
 pub mod collections;

@@ -21,6 +21,7 @@ use crate::config::CoreConfig;
 use crate::error::Error;
 use crate::ids::{GroupId, KeyspaceId, NodeId, RequestId, ShardId};
 use crate::limits::{REQUEST_ROUND_TRIPS, ROUND_TRIP_MS_MAX};
+use crate::marks::Mark;
 use crate::time::Now;
 use crate::time::cluster_clock::DriverClockState;
 use crate::time::op_id_clock::OpIdClockReading;
@@ -105,6 +106,7 @@ impl NodeContext {
     /// that arrives after the direct link has recovered may be outdated, and is ignored.
     pub(crate) fn record_relayed_shortage(&mut self, node: NodeId, is_short: bool) {
         if self.routes.relays.contains_key(&node) {
+            Mark::RelayedShortage.reach_if(is_short);
             self.relayed_shortages.insert(node, is_short);
         }
     }
@@ -151,8 +153,11 @@ impl NodeContext {
 
     /// Returns whether an alter or a restore must stop filling the group for lack of disk space.
     pub(crate) fn is_filling_paused(&self, id: GroupId) -> bool {
-        self.catalog
-            .is_filling_paused(id, &self.nodes_short_of_space())
+        let is_paused = self
+            .catalog
+            .is_filling_paused(id, &self.nodes_short_of_space());
+        Mark::CopyPaused.reach_if(is_paused);
+        is_paused
     }
 
     /// Returns whether this node must stop fetching a Raft snapshot of the group for lack of disk

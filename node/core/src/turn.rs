@@ -87,6 +87,10 @@ impl Core {
     }
 
     fn build_batch(&mut self, mut work: WriteWorkspace<'_>) -> Result<Option<TurnBatch>, Error> {
+        assert!(
+            self.groups_in_turn.is_empty(),
+            "internal error: a turn began before the previous batch was written"
+        );
         self.members.erasing = !self.ranges_to_delete.is_empty();
         let mut may_erase = self.members.erasing;
         let mut needs_sync = self.write_outside_groups(&mut work)?;
@@ -223,9 +227,7 @@ impl Core {
             .resume_pins(&self.node, &mut self.tracker, &mut self.groups);
         self.finish_recovery_steps();
         self.open_deferred_groups();
-        let calls = self
-            .mirrors
-            .on_batch_written(&self.node, &mut self.tracker, &self.groups);
+        let calls = self.mirrors.on_batch_written(&self.node, &self.groups);
         self.send_all_internal(calls);
         self.join_cluster();
         self.drain_internal_responses();

@@ -61,7 +61,6 @@ impl CutHistory {
             | Observation::WriteChecked { .. }
             | Observation::WriteResult { .. }
             | Observation::Effect { .. }
-            | Observation::CrashPointReached { .. }
             | Observation::Durable { .. }
             | Observation::WitnessDiscarded { .. }
             | Observation::SyncRead { .. }

@@ -356,8 +356,7 @@ impl RunObserver {
             Observation::BecameLeader { group, term } => {
                 self.apply.check_leader(now, node, group, term)
             }
-            Observation::CrashPointReached { .. }
-            | Observation::WriteResult { .. }
+            Observation::WriteResult { .. }
             | Observation::Stored { .. }
             | Observation::SyncRead { .. }
             | Observation::WitnessDiscarded { .. }

@@ -93,7 +93,6 @@ impl QuorumRecoveryChecker {
             | Observation::VersionExpired { .. }
             | Observation::WriteChecked { .. }
             | Observation::WriteResult { .. }
-            | Observation::CrashPointReached { .. }
             | Observation::WitnessDiscarded { .. }
             | Observation::Stored { .. }
             | Observation::Pinned { .. }

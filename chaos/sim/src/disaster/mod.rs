@@ -91,6 +91,7 @@ pub fn run(scenario: &Scenario, trace: TraceWriter) -> RunResult {
             info,
             recoveries: disaster.counts,
             simulated_ns: disaster.machines.now(),
+            marks: disaster.machines.aim.strikes(),
             ..RunStats::default()
         },
         history: OperationHistory::default(),
@@ -140,8 +141,10 @@ impl<'a> Disaster<'a> {
         self.has_load = true;
         self.run_with_faults()?;
         self.lose_zones()?;
+        self.machines.strikes_left = 4 * u32::from(self.scenario.faults.is_aimed);
         let plan = self.recover()?;
         self.repair_keyspaces()?;
+        self.machines.strikes_left = 0;
         self.wait(3 * SEC)?;
         self.has_load = false;
         self.wait(REQUEST_TIMEOUT_NS)?;

@@ -21,6 +21,27 @@ pub use faults::FaultKind;
 /// clocks are correct: two days.
 const CLOCK_ERROR_MS_MAX: u64 = 2 * 24 * 3_600_000;
 
+/// The kinds of faults that can be aimed at a node. The more frequent ones are listed several times.
+const AIMED_KINDS: [FaultKind; 17] = [
+    FaultKind::Crash,
+    FaultKind::Crash,
+    FaultKind::Crash,
+    FaultKind::Crash,
+    FaultKind::Crash,
+    FaultKind::Crash,
+    FaultKind::Wipe,
+    FaultKind::Wipe,
+    FaultKind::Wipe,
+    FaultKind::WipeZone,
+    FaultKind::IsolateNode,
+    FaultKind::PartitionZones,
+    FaultKind::PartialPartition,
+    FaultKind::SlowDisk,
+    FaultKind::StallDisk,
+    FaultKind::FillDisk,
+    FaultKind::FillDisk,
+];
+
 /// Generates the random faults of a run.
 #[derive(Debug)]
 pub struct Nemesis {
@@ -52,10 +73,24 @@ impl Nemesis {
         // not change the later faults.
         let pause = self.rng.exponential(self.profile.interval_ns) + 100 * MS;
         let mut rng = RngStreams::new(self.rng.between(0, u64::MAX)).stream("strike", 0);
-        let fault = self
-            .draw_kind(&mut rng)
-            .map(|kind| (kind, self.draw_action(kind, &mut rng)));
+        let fault = self.draw_kind(&mut rng).map(|kind| {
+            let node = rng.index(self.topology.nodes());
+            (kind, self.draw_action(kind, node, &mut rng))
+        });
         (fault, pause)
+    }
+
+    /// Returns a fault that hits `node`, or `None` if the run does not allow the kind that was drawn.
+    pub fn fault_at(&self, node: usize, rng: &mut SmallRng) -> Option<(FaultKind, FaultAction)> {
+        let kind = *rng.pick(&AIMED_KINDS)?;
+        // A scenario disables disk faults if its other faults rely on the disks.
+        let is_allowed = self.profile.weight(kind) > 0
+            || matches!(
+                kind,
+                FaultKind::IsolateNode | FaultKind::PartitionZones | FaultKind::Crash
+            );
+        (is_allowed && kind.applies_to(self.topology))
+            .then(|| (kind, self.draw_action(kind, node, rng)))
     }
 
     fn draw_kind(&self, rng: &mut SmallRng) -> Option<FaultKind> {
@@ -72,10 +107,10 @@ impl Nemesis {
     }
 
     #[expect(clippy::too_many_lines, reason = "one arm for each kind of fault")]
-    fn draw_action(&self, kind: FaultKind, rng: &mut SmallRng) -> FaultAction {
-        let nodes = self.topology.nodes();
-        let node = rng.index(nodes);
-        let (a, b) = draw_distinct_pair(rng, usize::from(self.topology.zones));
+    fn draw_action(&self, kind: FaultKind, node: usize, rng: &mut SmallRng) -> FaultAction {
+        let (nodes, zones) = (self.topology.nodes(), usize::from(self.topology.zones));
+        let a = self.topology.zone_of(node);
+        let b = (a + 1 + rng.index(zones - 1)) % zones;
         let short_ns = rng.between(300, 12_000) * MS;
         match kind {
             FaultKind::PartitionZones => partition(both_ways(self.between_zones(a, b)), short_ns),

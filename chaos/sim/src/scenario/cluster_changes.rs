@@ -13,7 +13,7 @@ use crate::rng::{MS, RandomDraws, RngStreams, SEC};
 
 /// The fraction of seeds in which an operator changes the keyspace's replication policy. Of the
 /// seeds with mirrors, it is also the fraction in which a mirror is promoted.
-const ALTER_SHARE: f64 = 0.3;
+const ALTER_SHARE: f64 = 0.45;
 /// The fraction of seeds in which nodes are added and removed.
 const MEMBER_CHANGE_SHARE: f64 = 0.25;
 /// The fraction of seeds in which disks are replaced one after the other.

@@ -121,7 +121,7 @@ pub(super) fn draw_faults(rng: &mut SmallRng, topology: Topology) -> FaultProfil
         skew_ms_max: if rng.chance(0.2) { 20_000 } else { 300 },
         drift_ppm_max: 200,
         jump_ms_max: if rng.chance(0.3) { 30_000 } else { 800 },
-        stage_crash_rate: if rng.chance(0.5) { 0.01 } else { 0.0 },
+        is_aimed: rng.chance(0.7),
     }
 }
 
@@ -137,7 +137,7 @@ pub(super) fn draw_bounds(rng: &mut SmallRng) -> ConfigurableLimits {
     if rng.chance(0.4) {
         bounds.outbox_bytes_max = rng.between(2_000, 20_000);
     }
-    if rng.chance(0.5) {
+    if rng.chance(0.65) {
         bounds.log_entries_max = rng.between(16, 200);
     }
     if rng.chance(0.2) {
@@ -152,12 +152,12 @@ pub(super) fn draw_bounds(rng: &mut SmallRng) -> ConfigurableLimits {
         bounds.op_id_age_ms = rng.between(20_000, 40_000);
     }
     // An outage of a few seconds exhausts the smaller budgets, and none exhausts the larger ones.
-    if rng.chance(0.5) {
-        bounds.catch_up_bytes = 4_000 << rng.between(0, 10);
+    if rng.chance(0.7) {
+        bounds.catch_up_bytes = 500 << rng.between(0, 12);
         bounds.is_outbox_elastic = rng.chance(0.5);
     }
-    if rng.chance(0.5) {
-        bounds.snapshot_page_bytes = 4_096 << rng.between(0, 4);
+    if rng.chance(0.8) {
+        bounds.snapshot_page_bytes = 256 << rng.between(0, 7);
     }
     bounds
 }

@@ -12,6 +12,7 @@ mod environment;
 mod node_deaths;
 mod options;
 mod profiles;
+mod steady;
 mod topology;
 pub mod unmet_toggles;
 mod witness;
@@ -49,7 +50,7 @@ use node_deaths::draw_deaths;
 /// a node.
 const DEATHS_SETTLE_NS: u64 = 30 * SEC;
 /// Of the runs in which nodes die, the fraction in which nodes are also damaged and rebuilt.
-const REBUILDS_SHARE: f64 = 0.5;
+const REBUILDS_SHARE: f64 = 0.7;
 /// The fraction of seeds in which nodes are upgraded from the previous release.
 const MIXED_VERSIONS_SHARE: f64 = 0.3;
 /// The index of the random stream that decides whether single disks are lost in a run with
@@ -71,11 +72,15 @@ const BACKUPS_SHARE: f64 = 0.5;
 const BACKUP_PAUSE_NS: u64 = 8 * SEC;
 /// The fraction of seeds in which single nodes are partitioned from other zones. It is also the
 /// fraction of seeds that end with such a partition.
-const PARTIAL_PARTITION_SHARE: f64 = 0.4;
+const PARTIAL_PARTITION_SHARE: f64 = 0.5;
 /// The fraction of seeds in which disks fill up.
-const DISK_FULL_SHARE: f64 = 0.3;
+const DISK_FULL_SHARE: f64 = 0.5;
 /// The fraction of seeds with WAN faults and settings.
 const WAN_FAULTS_SHARE: f64 = 0.6;
+/// The fraction of seeds whose faults may end early.
+const EARLY_END_SHARE: f64 = 0.75;
+/// The fraction of seeds with a size quota.
+const QUOTA_SHARE: f64 = 0.15;
 /// The error in a clock's rate that read leases tolerate, in parts per million.
 const LEASE_DRIFT_PPM_MAX: u64 = 50_000;
 
@@ -157,6 +162,12 @@ pub struct Scenario {
     /// Whether all clocks jump ahead by several idle hours after the cluster has converged,
     /// followed by another round of writes.
     pub skips_hours_at_end: bool,
+    /// Whether the run has no faults, and must come to rest.
+    pub is_steady: bool,
+    /// Whether an aimed fault may be the last one, which shortens `duration_ns`.
+    pub may_end_early: bool,
+    /// Whether the keyspace has a size quota, which is exceeded at times.
+    pub has_quota: bool,
     /// The one-way delay between each pair of zones, in nanoseconds, by zero-based zone index.
     pub delays_ns: Vec<Vec<u64>>,
     /// Faults that occur at fixed times. It is empty unless a fault-injection experiment specifies
@@ -169,6 +180,12 @@ impl Scenario {
     /// clients share the keys that would otherwise belong to one zone.
     pub fn is_globally_consistent(&self) -> bool {
         self.policy.mode == Mode::Sync && self.alters == 0
+    }
+
+    /// Returns whether an operator adds, drains and removes nodes.
+    pub fn has_member_requests(&self) -> bool {
+        let has_only_deaths = self.deaths.is_some_and(|plan| !plan.with_member_changes);
+        self.changes_members && self.retirement.is_none() && !has_only_deaths
     }
 
     /// Returns whether `node` is in the witness zone.
@@ -187,6 +204,9 @@ impl Scenario {
     /// Generates the scenario for `options.seed`.
     pub fn draw(options: &RunOptions) -> Self {
         match options.kind {
+            ScenarioKind::Ordinary if steady::is_steady(options) => {
+                steady::without_faults(Self::draw_ordinary(options))
+            }
             ScenarioKind::Ordinary => Self::draw_ordinary(options),
             ScenarioKind::Witness => witness::with_witness(Self::draw_ordinary(&RunOptions {
                 mode: Mode::Sync,
@@ -360,6 +380,15 @@ impl Scenario {
             ),
             ends_partitioned: ends_partitioned && retirement.is_none(),
             skips_hours_at_end,
+            is_steady: false,
+            // The other faults are planned for the whole duration.
+            may_end_early: options
+                .early_end
+                .resolve(streams.stream("scenario.end", 0).chance(EARLY_END_SHARE))
+                && retirement.is_none()
+                && deaths.is_none()
+                && (sole_disk_loss.is_none() || !is_static_async),
+            has_quota: streams.stream("scenario.quota", 0).chance(QUOTA_SHARE),
             delays_ns: zone_delays_ns(topology),
             script: FaultScript::new(),
         }

@@ -36,6 +36,10 @@ pub struct RunOptions {
     pub splits: ScenarioToggle,
     /// Whether the run has read leases, regions, fast clocks and the faults that they are sensitive to.
     pub wan: ScenarioToggle,
+    /// Whether the run has no faults and no operator, lasts longer, and must come to rest.
+    pub steady: ScenarioToggle,
+    /// Whether the faults may end after one of them has struck at a mark.
+    pub early_end: ScenarioToggle,
     /// The kind of run.
     pub kind: ScenarioKind,
     /// The deliberate bugs that are enabled on every node, to verify that the checkers detect them.
@@ -59,6 +63,8 @@ impl RunOptions {
             deaths: ScenarioToggle::Never,
             splits: ScenarioToggle::Never,
             wan: ScenarioToggle::Never,
+            steady: ScenarioToggle::Never,
+            early_end: ScenarioToggle::Never,
             kind: ScenarioKind::Ordinary,
             injected_bugs: InjectedBugs::default(),
         }

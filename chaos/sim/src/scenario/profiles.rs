@@ -99,12 +99,19 @@ pub struct FaultProfile {
     pub drift_ppm_max: u64,
     /// The maximum size of one wall clock jump, in milliseconds.
     pub jump_ms_max: u64,
-    /// The probability that a node crashes when it reaches a crash point, such as a stage of
-    /// two-phase commit.
-    pub stage_crash_rate: f64,
+    /// Whether faults are also aimed at the marks of the core.
+    pub is_aimed: bool,
 }
 
 impl FaultProfile {
+    /// Returns the weight of a kind of fault. It is 0 if the kind is disabled.
+    pub fn weight(&self, kind: FaultKind) -> u32 {
+        let mut weights = FaultKind::ALL.into_iter().zip(self.weights);
+        weights
+            .find(|(other, _)| *other == kind)
+            .map_or(0, |(_, weight)| weight)
+    }
+
     /// Sets the weight of a kind of fault.
     pub fn set_weight(&mut self, kind: FaultKind, weight: u32) {
         for (slot, candidate) in self.weights.iter_mut().zip(FaultKind::ALL) {

@@ -5,7 +5,9 @@ use super::{RunOptions, Scenario, ScenarioKind, ScenarioToggle};
 /// Returns the flags that are `always` in `options`, but whose part occurs in none of `seeds` consecutive seeds.
 pub fn unmet_toggles(options: &RunOptions, seeds: u64) -> Vec<&'static str> {
     type Occurs = fn(&Scenario) -> bool;
-    let toggles: [(&str, ScenarioToggle, Occurs); 9] = [
+    let toggles: [(&str, ScenarioToggle, Occurs); 11] = [
+        ("--steady", options.steady, |run| run.is_steady),
+        ("--early-end", options.early_end, |run| run.may_end_early),
         ("--alters", options.alters, |run| run.alters > 0),
         ("--members", options.members, |run| run.changes_members),
         ("--backups", options.backups, |run| {

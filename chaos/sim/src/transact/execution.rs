@@ -4,6 +4,8 @@
 //! An interactive transaction reads one key at a time. After each read except the first, it
 //! validates that its earlier reads are still current, so that all of its reads are consistent with
 //! one point in time. All reads are validated again when it commits.
+//!
+//! Some transactions read *tentatively*, as the Redis front end does: from any replica, with one validation at the end.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -77,6 +79,7 @@ enum TxnPhase {
 
 /// The state of one transaction in progress.
 #[derive(Clone, Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent")]
 pub struct TxnExecution {
     /// The operations that the transaction is to perform.
     pub program: TxnProgram,
@@ -92,6 +95,9 @@ pub struct TxnExecution {
     pending_reads: VecDeque<PendingRead>,
     validations: VecDeque<(ShardId, Vec<TransactionComparison>)>,
     phase: TxnPhase,
+    /// Whether the reads may be stale, so that only a successful transaction can rely on them.
+    is_tentative: bool,
+    has_final_validation: bool,
     request: Option<Request>,
     /// The view that the transaction reads from, if any. It must be closed at the end.
     pub view: Option<ViewHandle>,
@@ -144,6 +150,10 @@ impl TxnExecution {
             TxnReadMode::Interactive | TxnReadMode::OneShot => TxnPhase::Committing,
         };
         Self {
+            is_tentative: phase == TxnPhase::Reading
+                && op_id.id.is_multiple_of(3)
+                && program.scan_prefix(key_zone).is_none(),
+            has_final_validation: false,
             program,
             reads: Vec::new(),
             succeeded: false,
@@ -164,6 +174,13 @@ impl TxnExecution {
             logs: ShardLogIds::default(),
             give_up_at,
         }
+    }
+
+    /// Removes and returns the reads that an application would have seen, if the transaction ends with `status`.
+    pub fn take_reads(&mut self, status: OperationStatus) -> Vec<TxnRead> {
+        let mut reads = std::mem::take(&mut self.reads);
+        reads.retain(|_| !self.is_tentative || status == OperationStatus::Ok);
+        reads
     }
 
     /// Returns the current request, and builds the next one if there is none.
@@ -204,6 +221,7 @@ impl TxnExecution {
                     .copied()
                     .unwrap_or_default(),
             },
+            None if self.is_tentative => ReadLevel::Eventual,
             None => ReadLevel::Linearizable,
         };
         let view = self.view.is_some();
@@ -419,7 +437,8 @@ impl TxnExecution {
         if is_one_shot {
             return NextTxnStep::Done(OperationStatus::Ok);
         }
-        if self.view.is_none() && !validations.is_empty() && !self.has_consistent_reads() {
+        let is_validated = self.view.is_none() && !self.is_tentative;
+        if is_validated && !validations.is_empty() && !self.has_consistent_reads() {
             self.validations = validations;
             self.phase = TxnPhase::Validating;
         }
@@ -479,15 +498,24 @@ impl TxnExecution {
         if self.phase == TxnPhase::Reading && self.pending_reads.is_empty() {
             self.succeeded = true;
             if self.program.is_read_only() {
-                return NextTxnStep::Done(OperationStatus::Ok);
+                return self.finish_without_writes();
             }
             self.phase = TxnPhase::Committing;
         }
         match self.request() {
             Some(request) => NextTxnStep::Send(Box::new(request)),
             // The transaction has nothing to write.
-            None => NextTxnStep::Done(OperationStatus::Ok),
+            None => self.finish_without_writes(),
         }
+    }
+
+    fn finish_without_writes(&mut self) -> NextTxnStep {
+        if !self.is_tentative || std::mem::replace(&mut self.has_final_validation, true) {
+            return NextTxnStep::Done(OperationStatus::Ok);
+        }
+
+        (self.validations, self.phase) = (self.build_validations(), TxnPhase::Validating);
+        self.advance()
     }
 
     fn commit_request(&mut self) -> Option<Request> {

@@ -371,6 +371,11 @@ pub fn fork_key(zone: usize, group: u64, key: u64) -> Bytes {
     Bytes::from(format!("x/{zone}/f/{group:04}/{key}"))
 }
 
+/// Returns whether `key` comes from [`fork_key`]. Its value has one byte, so a metadata read returns it.
+pub fn is_fork_key(key: &[u8]) -> bool {
+    key.split(|byte| *byte == b'/').nth(2) == Some(b"f")
+}
+
 /// Returns the shard that stores `key`.
 pub fn shard(key: &[u8], shards: u16) -> ShardId {
     shard_of(key, shards)

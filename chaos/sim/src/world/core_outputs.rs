@@ -4,7 +4,7 @@
 use meridian_causal::ZoneId;
 use meridian_core::api::core_routing;
 use meridian_core::api::fast_path::LogPosition;
-use meridian_core::api::inputs_outputs::{Observation, OperatorNotice, ReleasedRead};
+use meridian_core::api::inputs_outputs::{Observation, OperatorNotice};
 use meridian_core::api::peer_message::PeerMessage;
 use meridian_core::api::request::Response;
 use meridian_core::error::Error;
@@ -61,12 +61,16 @@ impl World {
     /// Drains `self.out` and routes each output to its destination.
     pub(super) fn route_outputs(&mut self, node: usize, core: usize) -> CheckerResult {
         let mut out = std::mem::take(&mut self.out);
-        if self.should_crash_at_stage(node, &out) {
-            // The checkers still see what the node applied and observed, but none of its messages
-            // or responses are sent.
+        let faults = self.strike_at_marks(node);
+        if !faults.is_empty() {
+            // The checkers see what the node has applied, even if it crashes before it sends anything.
             self.record_observations(node, &mut out.observations)?;
-            self.crash_at_stage(node);
-            return Ok(());
+            for (kind, fault) in faults {
+                self.inject_if_safe(kind, fault);
+            }
+            if !self.nodes.get(node).is_some_and(SimNode::is_up) {
+                return Ok(());
+            }
         }
         if let Some(machine) = self
             .nodes
@@ -93,7 +97,7 @@ impl World {
             self.send_response(id.0, result);
         }
         for read in out.reads.drain(..) {
-            self.schedule_read(node, core, read);
+            self.schedule_read(node, core, read)?;
         }
         self.record_observations(node, &mut out.observations)?;
         for acked in &acked {
@@ -104,18 +108,7 @@ impl World {
         for notice in out.notices.drain(..) {
             self.on_notice(node, &notice)?;
         }
-        if std::mem::take(&mut out.is_rolled_back) {
-            self.broadcast_to_cores(node, core, &Input::StoreRolledBack)?;
-        }
-        if let Some(validity) = out.store_validity.take() {
-            self.broadcast_to_cores(node, core, &Input::StoreValidity(validity))?;
-        }
-        if let Some(routes) = out.peer_routes.take() {
-            self.broadcast_to_cores(node, core, &Input::PeerRoutes(routes))?;
-        }
-        if let Some(catalog) = out.catalog.take() {
-            self.publish_catalog(node, core, catalog)?;
-        }
+        self.share_with_cores(node, core, &mut out)?;
         // The simulation has no watchers to notify.
         out.changed.clear();
         out.read_responders.clear();
@@ -126,6 +119,27 @@ impl World {
             && self.out.observations.is_empty()
         {
             self.out = out;
+        }
+        Ok(())
+    }
+
+    /// Passes the changes that concern the whole node to its other cores.
+    fn share_with_cores(&mut self, node: usize, core: usize, out: &mut Outputs) -> CheckerResult {
+        if std::mem::take(&mut out.is_rolled_back) {
+            self.broadcast_to_cores(node, core, &Input::StoreRolledBack)?;
+        }
+        if let Some(validity) = out.store_validity.take() {
+            self.broadcast_to_cores(node, core, &Input::StoreValidity(validity))?;
+        }
+        if let Some(routes) = out.peer_routes.take() {
+            self.check_settled(format_args!(
+                "n{} changed its routes to {routes:?}",
+                node + 1
+            ))?;
+            self.broadcast_to_cores(node, core, &Input::PeerRoutes(routes))?;
+        }
+        if let Some(catalog) = out.catalog.take() {
+            self.publish_catalog(node, core, catalog)?;
         }
         Ok(())
     }
@@ -194,25 +208,6 @@ impl World {
         );
     }
 
-    /// Schedules a read to be executed slightly after the core has cleared it to be served, as
-    /// another server thread would do.
-    fn schedule_read(&mut self, node: usize, core: usize, read: ReleasedRead) {
-        let boot = self.nodes.get(node).map_or(0, |machine| machine.boot);
-        let delay_ns = if self.rng.chance(0.8) {
-            20_000
-        } else {
-            self.rng.between(0, 3_000_000)
-        };
-        self.queue.after(
-            delay_ns,
-            Event::ServeRead {
-                node,
-                boot,
-                read: Box::new((core, read)),
-            },
-        );
-    }
-
     /// Passes the observations (internal events, such as an applied log entry) that `node` reported
     /// to the checkers, the statistics and the trace.
     pub(super) fn record_observations(
@@ -227,7 +222,10 @@ impl World {
                     .record(now, format_args!("observe n{} {observation:?}", node + 1));
             }
             match &observation {
-                Observation::BecameLeader { .. } => self.stats.leaders += 1,
+                Observation::BecameLeader { group, .. } => {
+                    self.stats.leaders += 1;
+                    self.check_leader_settled(node, *group)?;
+                }
                 Observation::Effect { group, dot, .. } => {
                     let zone = self.scenario.topology.zone_of(node);
                     if let Some(arrivals) = &mut self.arrivals {
@@ -250,7 +248,6 @@ impl World {
                 | Observation::VersionExpired { .. }
                 | Observation::WriteChecked { .. }
                 | Observation::WriteResult { .. }
-                | Observation::CrashPointReached { .. }
                 | Observation::Stored { .. }
                 | Observation::Pinned { .. }
                 | Observation::Durable { .. }
@@ -327,13 +324,21 @@ impl World {
         core: usize,
         catalog: std::sync::Arc<meridian_core::catalog::Catalog>,
     ) -> CheckerResult {
-        let now = self.queue.now();
-        self.observer.observe_catalog(now, &catalog)?;
-        self.observe_zone_copies(&catalog)?;
-        let shards = self.shards();
-        self.keys.shards = shards;
-        self.track_catalog(node, &catalog)?;
+        self.observe_catalog(node, &catalog)?;
         self.broadcast_to_cores(node, core, &Input::Catalog(catalog))
+    }
+
+    /// Shows the checkers a catalog that `node` has applied.
+    pub(super) fn observe_catalog(
+        &mut self,
+        node: usize,
+        catalog: &std::sync::Arc<meridian_core::catalog::Catalog>,
+    ) -> CheckerResult {
+        self.observer.observe_catalog(self.queue.now(), catalog)?;
+        self.observe_zone_copies(catalog)?;
+        self.check_placement_settled(catalog)?;
+        self.keys.shards = self.shards();
+        self.track_catalog(node, catalog)
     }
 
     fn broadcast_to_cores(&mut self, node: usize, core: usize, input: &Input) -> CheckerResult {

@@ -2,10 +2,8 @@
 
 use meridian_core::Input;
 use meridian_core::api::core_routing;
-use meridian_core::api::inputs_outputs::ReleasedRead;
 use meridian_core::api::peer_message::PeerMessage;
-use meridian_core::api::request::{Request, Response};
-use meridian_core::catalog::Sharding;
+use meridian_core::api::request::Request;
 use meridian_core::ids::RequestId;
 
 use super::World;
@@ -16,6 +14,9 @@ use crate::operator_plan;
 use crate::rng::{MS, RandomDraws, RngStreams};
 use crate::violation::{CheckerResult, Violation};
 use crate::wire::Link;
+
+/// The interval between two audits of a node. Each one reads all its records.
+const AUDIT_INTERVAL_NS: u64 = 3_000 * MS;
 
 impl World {
     /// Starts every machine, and schedules the first events of the clients, the operator and the
@@ -150,6 +151,10 @@ impl World {
             )
         })?;
         let (boot, cores, tick) = (machine.boot, machine.core_count(), machine.tick_ns());
+        // The node may have stored a catalog and crashed before it could publish it.
+        if let Some(catalog) = machine.catalog().filter(|catalog| catalog.revision > 0) {
+            self.observe_catalog(node, &catalog)?;
+        }
         self.observer.record_restart(node);
         self.find_informed_peers(node);
         let phase = self.rng.between(0, tick);
@@ -206,6 +211,7 @@ impl World {
         self.queue.after(tick, Event::Tick { node, boot });
         self.prune_informed_peers(node);
         self.tick_corruption(node)?;
+        self.tick_quota(node);
         self.probe_disk(node)?;
         if let Some(machine) = self.nodes.get_mut(node) {
             let mut delays = self.wan.bandwidth.delays(self.queue.now(), node);
@@ -220,7 +226,19 @@ impl World {
         for core in 0..cores {
             self.push_input(node, core, Input::Tick)?;
         }
-        Ok(())
+
+        let machine = self.nodes.get(node).filter(|machine| machine.boot == boot);
+        let audited = machine.filter(|_| self.is_audit_due(node));
+        audited.map_or(Ok(()), |machine| machine.audit(self.queue.now()))
+    }
+
+    /// Returns whether this is the first tick of `node` in an interval between two audits.
+    fn is_audit_due(&self, node: usize) -> bool {
+        let tick_ns = self
+            .nodes
+            .get(node)
+            .map_or(0, crate::node::SimNode::tick_ns);
+        self.queue.now() % AUDIT_INTERVAL_NS < tick_ns
     }
 
     /// Returns the number of cores of `node` if it is up and its start count still equals `boot`,
@@ -295,6 +313,7 @@ impl World {
             return Ok(());
         };
         let next = machine.finish_write(core, now, &mut self.out);
+        self.serve_delayed_reads(node, core)?;
         self.route_outputs(node, core)?;
         self.check_zone_copies()?;
         if self.schedule_next(node, core, next) {
@@ -345,36 +364,6 @@ impl World {
             machine.on_wakeup(core);
         }
         self.drive_core(node, core)
-    }
-
-    fn serve_read(
-        &mut self,
-        node: usize,
-        boot: u64,
-        core: usize,
-        read: ReleasedRead,
-    ) -> CheckerResult {
-        let machine = self.live_cores(node, boot).and(self.nodes.get(node));
-        let Some(machine) = machine else {
-            return Ok(());
-        };
-        let known = machine
-            .catalog()
-            .and_then(|catalog| catalog.sharding_of(read.keyspace));
-        match machine.serve_read(
-            core,
-            &read,
-            known.unwrap_or_else(|| Sharding::by_key(self.shards_of(read.keyspace))),
-        ) {
-            Ok(result) if read.peer.is_none() => {
-                self.send_response(read.id.0, Ok(Response::Read(result)));
-            }
-            result => {
-                let (read, result) = (Box::new(read), Box::new(result));
-                return self.push_input(node, core, Input::ReadFinished { read, result });
-            }
-        }
-        Ok(())
     }
 
     fn trace_event(&mut self, event: &Event) {

@@ -6,7 +6,7 @@ use meridian_core::catalog::Mode;
 use super::World;
 use super::event::Event;
 use crate::cluster_clock::SimClusterClock;
-use crate::nemesis::FaultAction;
+use crate::nemesis::{FaultAction, FaultKind};
 use crate::network::Network;
 use crate::node::SimNode;
 use crate::rng::MS;
@@ -74,14 +74,25 @@ pub(super) enum FaultStep {
 
 impl World {
     pub(super) fn inject_random_fault(&mut self) {
-        if self.is_healing {
+        if !self.has_new_faults() {
             return;
         }
         let (chosen, pause) = self.nemesis.next_fault();
-        self.queue.after(pause, Event::Nemesis);
-        let Some((kind, fault)) = chosen else {
-            return;
-        };
+        let is_aimed = self.scenario.faults.is_aimed;
+        self.queue
+            .after(pause << u32::from(is_aimed), Event::Nemesis);
+
+        // A run can lose only one disk, so it first gives the aimed faults a chance.
+        let is_reserved = is_aimed && self.queue.now() < self.scenario.duration_ns / 2;
+        if let Some((kind, fault)) =
+            chosen.filter(|(kind, _)| !(is_reserved && *kind == FaultKind::Wipe))
+        {
+            self.inject_if_safe(kind, fault);
+        }
+    }
+
+    /// Applies a fault, unless it could destroy the last copy of data together with the earlier ones.
+    pub(super) fn inject_if_safe(&mut self, kind: FaultKind, fault: FaultAction) {
         if self.trace.is_enabled() {
             self.trace.record(
                 self.queue.now(),
@@ -340,6 +351,7 @@ impl World {
                     .get(node)
                     .is_some_and(|machine| machine.boot == boot)
                 {
+                    self.draw_cold_start(node);
                     return self.start_node(node);
                 }
             }
@@ -350,13 +362,16 @@ impl World {
     /// Ends the phase of load and faults: heals the network, returns all disks to normal and starts
     /// all machines.
     pub(super) fn heal(&mut self) -> CheckerResult {
-        self.is_healing = true;
+        if std::mem::replace(&mut self.is_healing, true) {
+            return Ok(());
+        }
         self.liveness.started_at = self.queue.now();
         self.network.heal_all();
         self.restore_value_files();
         for machine in &mut self.nodes {
             machine.disk_slowdown = 1;
             machine.stall_ns = 0;
+            machine.widen_snapshot_pages();
         }
         self.finish_upgrades();
         for node in 0..self.nodes.len() {

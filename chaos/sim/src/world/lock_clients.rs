@@ -59,6 +59,8 @@ enum LockClientState {
 struct LockClient {
     zone: usize,
     sent: u64,
+    /// The TTL of its latest acquisition.
+    ttl_ms: u64,
     state: LockClientState,
     /// The request in flight: its id, the time at which it was sent, and the lock that it refers to
     /// on the node that received it.
@@ -80,6 +82,7 @@ impl LockClients {
         let client = |index: usize| LockClient {
             zone: index / CLIENTS_PER_ZONE,
             sent: 0,
+            ttl_ms: 0,
             state: LockClientState::Idle,
             pending: None,
         };
@@ -229,6 +232,9 @@ impl World {
 
     fn set_lock_state(&mut self, index: usize, state: LockClientState) {
         if let Some(client) = self.locks.clients.get_mut(index) {
+            if let LockClientState::Acquiring { acquire, .. } = &state {
+                client.ttl_ms = acquire.ttl_ms;
+            }
             (client.state, client.pending) = (state, None);
         }
     }
@@ -308,6 +314,16 @@ impl World {
         let Some((_, sent_at, lock)) = pending else {
             return;
         };
+        if let Some(lock) = lock.as_ref().filter(|lock| !lock.name.is_empty()) {
+            let ttl_ms = self
+                .locks
+                .clients
+                .get(index)
+                .map_or(0, |client| client.ttl_ms);
+            let checked = self.check_lock_ends(lock, (sent_at, ttl_ms), result.as_ref());
+            self.deferred_check = std::mem::replace(&mut self.deferred_check, Ok(())).and(checked);
+        }
+
         let pause = match (result, lock) {
             (Some(Ok(Response::LeaseHeld(holding))), Some(lock)) => {
                 self.on_lock_granted(index, lock, holding, now, sent_at)

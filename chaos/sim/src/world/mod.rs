@@ -16,6 +16,7 @@
 //! Start with `event_loop`. The load and the faults come from `clients`, `backups` and `faults`.
 //! The end of a run is in `liveness`, `final_state` and `restore`.
 
+mod aimed_faults;
 mod applied_indexes;
 mod backups;
 mod cache_clients;
@@ -38,14 +39,16 @@ mod mixed_versions;
 mod node_deaths;
 mod operators;
 mod partial_partition;
+mod quotas;
+mod reads;
 mod rebuilds;
 mod request_ids;
 mod request_translation;
 mod restore;
 mod scripted_faults;
+mod stability;
 mod stale_disks;
 mod txn_clients;
-mod txn_crash_points;
 mod users;
 mod wan_faults;
 mod watch_clients;
@@ -56,7 +59,6 @@ mod zone_retirement;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use meridian_core::api::inputs_outputs::CrashPoint;
 use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_core::catalog::{Catalog, Keyspace};
 use meridian_core::ids::KeyspaceId;
@@ -70,6 +72,7 @@ use crate::event_queue::EventQueue;
 use crate::forward_deliveries::ForwardDeliveries;
 use crate::history::{ClientAction, OperationHistory, level_name};
 use crate::keyspace_history::PolicyChangeCounts;
+use crate::mark_counts::MarkCounts;
 use crate::nemesis::{FaultKind, Nemesis};
 use crate::network::Network;
 use crate::node::SimNode;
@@ -106,9 +109,8 @@ pub struct RunStats {
     /// For each read consistency level, the number of reads with a session token that succeeded and
     /// the number that did not.
     pub levels: BTreeMap<&'static str, (u64, u64)>,
-    /// For each crash point (a stage of two-phase commit, of opening a snapshot or of updating a
-    /// mirror), how often it was reached and how often a node was crashed there.
-    pub stages: BTreeMap<CrashPoint, (u64, u64)>,
+    /// How often each mark of the core was reached and struck.
+    pub marks: MarkCounts,
     /// Number of write batches lost in crashes.
     pub batches_lost: u64,
     /// Number of anti-entropy rounds started.
@@ -177,7 +179,9 @@ pub struct World {
     clients: Vec<KeyValueClient>,
     txn_clients: Vec<TxnClient>,
     records: Vec<TxnRecord>,
-    stage_rng: rand::rngs::SmallRng,
+    aimed: aimed_faults::AimedFaults,
+    stability: stability::StabilityChecker,
+    delayed_reads: Vec<reads::DelayedRead>,
     keys: WorkloadKeys,
     /// A stand-in for the cluster metadata, used to map keys to shards. It contains only the
     /// keyspace `default`, as configured by the scenario.
@@ -285,7 +289,9 @@ impl World {
             clients: new_clients(&scenario, streams),
             txn_clients: new_txn_clients(&scenario, streams),
             records: Vec::new(),
-            stage_rng: streams.stream("stages", 0),
+            aimed: aimed_faults::AimedFaults::new(&scenario, streams),
+            stability: stability::StabilityChecker::default(),
+            delayed_reads: Vec::new(),
             keys: WorkloadKeys::new(&scenario),
             catalog: sharding_catalog(&scenario),
             nemesis: Nemesis::new(topology, scenario.faults, streams),
@@ -347,6 +353,7 @@ impl World {
                 _ => self.stats.info += 1,
             }
         }
+        self.stats.marks = self.aimed.aim.strikes();
         self.stats.read_leases = self.observer.read_leases_checked();
         self.stats.transactions = count_by_status(&self.records);
         self.stats.alters = self.observer.lineage().counts();

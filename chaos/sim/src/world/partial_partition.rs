@@ -74,7 +74,7 @@ impl World {
             return None;
         }
 
-        let from = zones.swap_remove(rng.index(zones.len()));
+        let from = zones.swap_remove(self.pick_cut_zone(&zones, &mut rng));
         let to = zones.swap_remove(rng.index(zones.len()));
         let mut links = DirectedLinks::new();
         for sender in topology.nodes_of(from) {
@@ -91,6 +91,16 @@ impl World {
         Some(links)
     }
 
+    /// Returns an index into `zones`, and prefers the zone in which the last fault has struck.
+    fn pick_cut_zone(&self, zones: &[usize], rng: &mut SmallRng) -> usize {
+        let struck = self
+            .aimed
+            .last_victim
+            .map(|node| self.scenario.topology.zone_of(node));
+        let preferred = zones.iter().position(|zone| Some(*zone) == struck);
+        preferred.unwrap_or_else(|| rng.index(zones.len()))
+    }
+
     /// Cuts one or two nodes off from other zones.
     fn cut_off_nodes(&mut self) {
         let mut rng = RngStreams::new(self.scenario.seed).stream("cut-off", 0);
@@ -100,8 +110,13 @@ impl World {
             .collect();
         let count = if rng.chance(TWO_NODES_SHARE) { 2 } else { 1 };
         for _ in 0..count.min(zones.len()) {
-            let zone = zones.swap_remove(rng.index(zones.len()));
-            let node = self.pick_node_in(zone, rng.index(self.nodes_in(zone).len()));
+            let zone = zones.swap_remove(self.pick_cut_zone(&zones, &mut rng));
+            let victim = self
+                .aimed
+                .last_victim
+                .filter(|node| self.nodes_in(zone).contains(node));
+            let node = victim
+                .unwrap_or_else(|| self.pick_node_in(zone, rng.index(self.nodes_in(zone).len())));
             let links = self.choose_links_to_cut(node, &mut rng);
             if !self.has_relay(node) {
                 continue;

@@ -14,9 +14,11 @@ use std::sync::Arc;
 
 use meridian_causal::ZoneId;
 use meridian_core::api::backup::BackupRequest;
+use meridian_core::api::field_selection::FieldSelection;
 use meridian_core::api::request::{
     DriverRequest, LocalRequest, Query, ReadLevel, Request, ShardRequest, WriteKind,
 };
+use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_core::catalog::{Catalog, Keyspace, Mode, Policy};
 use meridian_core::ids::KeyspaceId;
 
@@ -24,6 +26,7 @@ use super::World;
 use super::request_ids::{split_attempt_id, split_txn_id};
 use crate::key_prefixes::RATE_LIMIT_KEY;
 use crate::node::zone_id;
+use crate::transact::program::is_fork_key;
 use crate::transact::read_stamps::ShardLogIds;
 
 /// After a forced failover, one in this many requests to the old home zone is routed to the
@@ -91,6 +94,11 @@ impl World {
                 // permanent.
                 return None;
             }
+            // The released rules of level 9 lose a TTL that is concurrent with an increment, and replicas of that
+            // release must apply the same.
+            if write.key == RATE_LIMIT_KEY && catalog.level < FeatureLevel::AGREED_TIME {
+                return None;
+            }
             write.expires_at_ms = expires_at_ms;
         }
         let Some(keyspace) = catalog.keyspace_named(KEYSPACE_NAME) else {
@@ -102,6 +110,7 @@ impl World {
         let keyspace = stale.unwrap_or(keyspace);
         let logs = ShardLogIds::from_catalog(&catalog, keyspace.id, zone_id(zone));
         set_write_level(keyspace, &mut request);
+        vary_stamped_read(&catalog, keyspace, id, &mut request);
         logs.unmask(&mut request);
         if !self.record_lock_target(id, keyspace, zone)
             && !self.record_target(id, keyspace.id, logs)
@@ -171,6 +180,35 @@ fn set_write_level(keyspace: &Keyspace, request: &mut Request) {
         && write.op_id.id.is_multiple_of(8)
     {
         *kind = WriteKind::Zones(2);
+    }
+}
+
+/// Turns some stamped reads into reads of fields or of metadata, which return the same for a short plain value.
+/// Makes a tentative read linearizable where the server would.
+fn vary_stamped_read(catalog: &Catalog, keyspace: &Keyspace, id: u64, request: &mut Request) {
+    let Request::Shard(ShardRequest::Read(read)) = request else {
+        return;
+    };
+    let Query::StampedGet { key } = read.query.clone() else {
+        return;
+    };
+
+    if keyspace.policy.mode != Mode::Sync || catalog.level < FeatureLevel::TENTATIVE_READS {
+        read.level = ReadLevel::Linearizable;
+    }
+    match id % 4 {
+        0 if catalog.level >= FeatureLevel::LARGE_COLLECTIONS => {
+            let selection = FieldSelection::NONE;
+            read.query = Query::Fields {
+                key,
+                selection,
+                is_stamped: true,
+            };
+        }
+        1 if catalog.level >= FeatureLevel::METADATA_READS && is_fork_key(&key) => {
+            read.query = Query::Metadata { key }
+        }
+        _ => {}
     }
 }
 

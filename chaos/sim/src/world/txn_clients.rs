@@ -165,7 +165,7 @@ impl World {
             complete_ns: (status != OperationStatus::Info).then_some(now),
             status,
             program: attempt.program.clone(),
-            reads: std::mem::take(&mut attempt.reads),
+            reads: attempt.take_reads(status),
             succeeded: attempt.succeeded,
             keyspaces: attempt.keyspaces(),
         });

@@ -66,6 +66,7 @@ pub fn run(scenario: &Scenario, trace: TraceWriter) -> RunResult {
                 .sum(),
             zone_losses: loss.counts,
             simulated_ns: loss.machines.now(),
+            marks: loss.machines.aim.strikes(),
             ..RunStats::default()
         },
         history: OperationHistory::default(),
@@ -114,11 +115,13 @@ impl<'a> ZoneLoss<'a> {
         let pause_ns = self.rng.between(0, 2_000) * MS;
         self.wait(pause_ns)?;
 
+        self.machines.strikes_left = 3 * u32::from(self.scenario.faults.is_aimed);
         if self.rng.chance(0.5) {
             self.retire()?;
         } else {
             self.rebuild()?;
         }
+        self.machines.strikes_left = 0;
         self.wait(SEC)?;
         self.workload.is_running = false;
         self.wait(REQUEST_TIMEOUT_NS)?;

@@ -19,7 +19,7 @@ fn index_that_omits_a_field_is_detected() {
     expect_detected(
         ScenarioKind::Collections,
         InjectedBug::IndexSkipsReadded,
-        "caches",
+        "maps",
     );
 }
 

@@ -31,6 +31,8 @@ fn record_trace(seed: u64, alters: ScenarioToggle, topology: Topology) -> Vec<u8
     let buffer = SharedBuffer::default();
     let options = RunOptions {
         wan: ScenarioToggle::BySeed,
+        steady: ScenarioToggle::Never,
+        early_end: ScenarioToggle::Never,
         kind: ScenarioKind::Ordinary,
         seed,
         seconds: 12,

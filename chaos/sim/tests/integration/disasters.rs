@@ -32,6 +32,8 @@ fn run_seed(
         deaths: ScenarioToggle::BySeed,
         splits: ScenarioToggle::BySeed,
         wan: ScenarioToggle::BySeed,
+        steady: ScenarioToggle::Never,
+        early_end: ScenarioToggle::Never,
         kind,
         injected_bugs: bug.map(InjectedBug::switches).unwrap_or_default(),
     };

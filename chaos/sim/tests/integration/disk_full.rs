@@ -15,7 +15,7 @@ fn run_seed(seed: u64, topology: Topology, mode: Mode) -> RunResult {
     });
     scenario.faults.weights = [0; FaultKind::ALL.len()];
     scenario.faults.set_weight(FaultKind::FillDisk, 1);
-    scenario.faults.stage_crash_rate = 0.0;
+    scenario.faults.is_aimed = false;
     scenario.network.loss = 0.0;
     let finished = World::new(scenario, TraceWriter::default()).run();
     let stats = &finished.stats;

@@ -51,6 +51,8 @@ fn damaged_replicas_that_block_all_rebuilds_are_repaired_in_place() {
         deaths: ScenarioToggle::Always,
         splits: ScenarioToggle::Never,
         wan: ScenarioToggle::BySeed,
+        steady: ScenarioToggle::Never,
+        early_end: ScenarioToggle::Never,
         kind: ScenarioKind::Ordinary,
         injected_bugs: InjectedBugs::default(),
     };

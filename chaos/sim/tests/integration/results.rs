@@ -29,6 +29,8 @@ fn run_seed(
         deaths: Never,
         splits,
         wan: Never,
+        steady: ScenarioToggle::Never,
+        early_end: ScenarioToggle::Never,
         kind: ScenarioKind::Collections,
         injected_bugs: bug.map(InjectedBug::switches).unwrap_or_default(),
     };

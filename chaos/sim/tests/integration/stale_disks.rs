@@ -22,7 +22,7 @@ fn run_seed(seed: u64, topology: Topology, mode: Mode, injected_bugs: InjectedBu
         ..RunOptions::plain(seed, 30, mode)
     });
     scenario.faults.weights = [0; FaultKind::ALL.len()];
-    scenario.faults.stage_crash_rate = 0.0;
+    scenario.faults.is_aimed = false;
     let action = FaultAction::StaleDisk {
         node: 0,
         after_ns: 10 * SEC,

@@ -109,6 +109,7 @@ impl SimulatedTrial<'_> {
         let delays = topology.delays_ms.iter();
         Scenario {
             cores: 1,
+            has_quota: false,
             duration_ns: BOOTSTRAP_NS + self.experiment.length_ms * MS,
             network: NetworkProfile {
                 jitter_permille: 50,
@@ -123,7 +124,7 @@ impl SimulatedTrial<'_> {
             faults: FaultProfile {
                 weights: [0; FaultKind::ALL.len()],
                 skew_ms_max: 10,
-                stage_crash_rate: 0.0,
+                is_aimed: false,
                 ..drawn.faults
             },
             bounds: ConfigurableLimits {

@@ -41,6 +41,7 @@ const LAYERS: &[&str] = &[
     "recovery_steps",
     "turn",
     "timers",
+    "audit",
     "format",
     "format_samples",
     "scripted",

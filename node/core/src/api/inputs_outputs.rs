@@ -16,7 +16,6 @@ use crate::api::read_levels::{ReadMetadata, ShardSession};
 use crate::api::request::{DriverRequest, Query, ReadLevel, ReadResult, Response};
 use crate::api::request_wait::RequestWait;
 use crate::api::store_validity::StoreValidity;
-use crate::api::transaction::TransactionId;
 use crate::catalog::Catalog;
 use crate::catalog::feature_level::{FeatureLevel, VersionAnnouncement};
 use crate::catalog::users::Users;
@@ -271,14 +270,6 @@ pub enum Observation {
         /// The result of each operation on members.
         results: Vec<MemberResult>,
     },
-    /// A multi-shard transaction, the opening of a snapshot or a mirror update has reached a point
-    /// at which the simulator may crash this node.
-    CrashPointReached {
-        /// The id of the transaction attempt, or 0 if no transaction is involved.
-        id: TransactionId,
-        /// The crash point that was reached.
-        stage: CrashPoint,
-    },
     /// An entry is durable in the log of this replica of a multi-zone group.
     Durable {
         /// The group.
@@ -355,67 +346,6 @@ pub enum SyncReadStep {
         /// The replica's applied index.
         applied: u64,
     },
-}
-
-/// The points at which the simulator may crash a node: in a multi-shard transaction, while a view
-/// opens, or in a mirror update.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum CrashPoint {
-    /// The coordinator has started the attempt, but has sent no prepare request yet.
-    Began,
-    /// A participant applies a prepare request.
-    Prepared,
-    /// The coordinator has received a vote and waits for more.
-    Voted,
-    /// The coordinator has all votes, but the decision is not in the log yet.
-    Deciding,
-    /// The shard that decides the transaction applies the decision, which has not been sent to the
-    /// client or any participant yet.
-    Decided,
-    /// The decision is written, and is being sent to the client and the participants.
-    DecisionAnnounced,
-    /// A participant applies the outcome.
-    Resolved,
-    /// Every participant has applied the outcome, but the shard that decided the transaction still
-    /// stores the decision.
-    ResolvedEverywhere,
-    /// The shard that decided the transaction applies the log entry that deletes the decision.
-    DecisionDeleted,
-    /// The coordinator aborts an attempt and is notifying the participants.
-    Aborted,
-    /// A participant queries the outcome of a transaction.
-    OutcomeQueried,
-    /// A core has retained the state of its shards for a consistent snapshot, and holds back the
-    /// responses of their groups.
-    Pinned,
-    /// All shards have retained their state for a consistent snapshot, but no confirmation or
-    /// response has been sent yet.
-    AllPinned,
-    /// A node writes pages of a mirror.
-    MirrorPage,
-    /// A node writes the record that switches a mirror to a newer snapshot copy.
-    MirrorSwitched,
-}
-
-impl CrashPoint {
-    /// All crash points.
-    pub const ALL: [Self; 15] = [
-        Self::Began,
-        Self::Prepared,
-        Self::Voted,
-        Self::Deciding,
-        Self::Decided,
-        Self::DecisionAnnounced,
-        Self::Resolved,
-        Self::ResolvedEverywhere,
-        Self::DecisionDeleted,
-        Self::Aborted,
-        Self::OutcomeQueried,
-        Self::Pinned,
-        Self::AllPinned,
-        Self::MirrorPage,
-        Self::MirrorSwitched,
-    ];
 }
 
 /// An event that the server logs for operators.

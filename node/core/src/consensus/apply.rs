@@ -13,7 +13,7 @@ use super::group_events::{AppliedCommand, GroupEvent};
 use super::group_turn::{PendingTurn, TurnContext};
 use super::recovery::rollback_detection::RollbackDetector;
 use super::{AppliedOpOutcome, Group, StateMachine, conf_change};
-use crate::api::inputs_outputs::{CrashPoint, Observation, Outputs};
+use crate::api::inputs_outputs::{Observation, Outputs};
 use crate::api::live_versions::LiveVersions;
 use crate::api::request::Response;
 use crate::api::transaction::ActionResult;
@@ -23,6 +23,7 @@ use crate::control::ControlCommand;
 use crate::error::Error;
 use crate::ids::GroupId;
 use crate::log::command::{Command, Op, WriteOutcome};
+use crate::marks::Mark;
 use crate::shard;
 use crate::shard::records::key_reader::LogicalKeyReader;
 use crate::shard::records::versions;
@@ -142,6 +143,7 @@ impl Group {
         change: &ConfChangeV2,
         revision: u64,
     ) -> Result<(), Error> {
+        Mark::MembersChanged.reach();
         let was_only_voter = self.is_only_voter();
         let conf = self
             .raft
@@ -205,7 +207,7 @@ impl Group {
             context.out.observations.extend(ended);
             observe_stored(self.id, index, context.work, context.out)?;
             observe_expiry_checks(self.id, &command, &applied, context)?;
-            observe_stages(&command, context.out);
+            mark_steps(&command);
             observe_commits(self.id, &applied, context.out);
             observe_results(self.id, shard.meta().feature_level, &applied, context.out);
         }
@@ -367,55 +369,31 @@ fn observe_results(
     }
 }
 
-/// Reports to the simulator the two-phase commit steps that a log entry contains, at which it may
-/// crash the node.
-fn observe_stages(command: &Command, out: &mut Outputs) {
+/// Marks the steps of protocols that a log entry contains.
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "most operations are no such step"
+)]
+fn mark_steps(command: &Command) {
     for op in &command.ops {
-        let (id, stage) = match op {
-            Op::Prepare(op) | Op::PrepareBranches(op, _) => (op.id, CrashPoint::Prepared),
-            Op::Decide(op) | Op::DecideWithReads(op, ..) => (op.id, CrashPoint::Decided),
-            Op::Resolve(op) => (op.id, CrashPoint::Resolved),
-            Op::ForgetDecisions { ids } => (
-                ids.first().copied().unwrap_or_default(),
-                CrashPoint::DecisionDeleted,
-            ),
-            Op::Write(_)
-            | Op::Merge { .. }
-            | Op::AntiEntropyBegin { .. }
-            | Op::AntiEntropyJoin { .. }
-            | Op::AntiEntropyJoinAt(_)
-            | Op::AntiEntropyCopy(_)
-            | Op::AntiEntropyEnd { .. }
-            | Op::AntiEntropyOpIds { .. }
-            | Op::TrimOutbox { .. }
-            | Op::TrimOutboxKeepingTimes(_)
-            | Op::DropTombstones { .. }
-            | Op::EvictOpIds { .. }
-            | Op::Quarantine { .. }
-            | Op::TakeIncarnation { .. }
-            | Op::Transact(_)
-            | Op::LeaseAcquire(_)
-            | Op::LeaseEnd { .. }
-            | Op::LeasedWrite { .. }
-            | Op::RemoteLeaseEnded { .. }
-            | Op::Expire { .. }
-            | Op::Seal { .. }
-            | Op::Unseal { .. }
-            | Op::SetPromotionBase { .. }
-            | Op::RaiseLevel { .. }
-            | Op::Backup(_)
-            | Op::SetConflictPolicy(_)
-            | Op::RemoveStrandedTombstones { .. }
-            | Op::DropLwwLosers { .. }
-            | Op::MarkLwwLosers { .. }
-            | Op::MarkOpIdsLost { .. }
-            | Op::CountLiveBytes
-            | Op::Fence { .. }
-            | Op::SealKeepingLeases { .. }
-            | Op::Adopt(_)
-            | Op::Degrade { .. } => continue,
+        let mark = match op {
+            Op::Prepare(_) | Op::PrepareBranches(..) => Mark::TxnPrepared,
+            Op::Decide(_) | Op::DecideWithReads(..) => Mark::TxnDecided,
+            Op::Resolve(_) => Mark::TxnResolved,
+            Op::ForgetDecisions { .. } => Mark::TxnDecisionDeleted,
+            Op::AntiEntropyBegin { .. } => Mark::AntiEntropyBegan,
+            Op::AntiEntropyEnd { .. } => Mark::AntiEntropyEnded,
+            Op::DropTombstones { .. } => Mark::TombstonesDropped,
+            Op::RemoveStrandedTombstones { .. } => Mark::StrandedTombstonesRemoved,
+            Op::MarkOpIdsLost { .. } => Mark::OpIdsLost,
+            Op::Degrade { .. } => Mark::ZonesDegraded,
+            Op::Seal { .. } | Op::SealKeepingLeases { .. } => Mark::ShardSealed,
+            Op::Unseal { .. } => Mark::ShardUnsealed,
+            Op::Adopt(_) => Mark::HandoverAdopted,
+            Op::SetPromotionBase { .. } => Mark::PromotionBaseSet,
+            Op::Fence { .. } => Mark::ZoneFenced,
+            _ => continue,
         };
-        out.observations
-            .push(Observation::CrashPointReached { id, stage });
+        mark.reach();
     }
 }

@@ -11,6 +11,7 @@ use meridian_causal::OpId;
 use super::Group;
 use crate::error::Error;
 use crate::log::command::Op;
+use crate::marks::Mark;
 use crate::node_context::NodeContext;
 
 impl Group {
@@ -30,6 +31,7 @@ impl Group {
         };
 
         if shard.has_op_id(&*node.engine, op_id)? || self.is_pending(op_id) {
+            Mark::RetryPassedLimit.reach();
             return Ok(());
         }
         let meta = shard.meta();

@@ -73,7 +73,7 @@ impl SpilledEntries {
     /// Forgets the chunks that end at or before `index`.
     pub(super) fn drop_through(&mut self, index: u64) {
         while let Some(chunk) = self.chunks.pop_front_if(|chunk| chunk.last_index <= index) {
-            self.bytes = self.bytes.saturating_sub(chunk.bytes);
+            self.bytes = self.bytes.strict_sub(chunk.bytes);
         }
     }
 }

@@ -11,9 +11,11 @@ use crate::api::request::Response;
 use crate::catalog::{Catalog, GroupReport};
 use crate::error::Error;
 use crate::ids::{GroupId, KeyspaceId};
+use crate::marks::Mark;
 use crate::store::keys::CatalogKey;
 
 pub(super) fn apply(catalog: &mut Catalog, op: ControlOp) -> Result<Response, Error> {
+    mark_step(catalog, &op);
     match op {
         ControlOp::Bootstrap(initial) => {
             if catalog.revision == 0 {
@@ -82,6 +84,35 @@ pub(super) fn apply(catalog: &mut Catalog, op: ControlOp) -> Result<Response, Er
         ControlOp::Users(_) | ControlOp::SetQuota(_) => {}
     }
     Ok(ACK)
+}
+
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "the other operations are marked where they take effect"
+)]
+fn mark_step(catalog: &Catalog, op: &ControlOp) {
+    let mark = match op {
+        ControlOp::Admit { wiped: true, .. } => {
+            let mut keyspaces = catalog.keyspaces.values();
+            Mark::WipeRecordedDuringAlter.reach_if(keyspaces.any(|found| found.alter.is_some()));
+            Mark::WipeRecorded
+        }
+        ControlOp::RecreateGroup { .. } => Mark::GroupRecreated,
+        ControlOp::Verdict(_) => Mark::NodeVerdict,
+        ControlOp::MoveGroup { .. } | ControlOp::ReplaceReplica(_) => Mark::ReplicaMoveStarted,
+        ControlOp::MoveMirror(_) => Mark::MirrorMoveStarted,
+        ControlOp::AbandonSealing { .. } => Mark::SealingAbandoned,
+        ControlOp::RetireStageDone { .. } => Mark::RetirementStageDone,
+        ControlOp::RestoreEnd { .. } => Mark::RestoreEnded,
+        ControlOp::RaiseFeatureLevel { .. } => Mark::LevelRaised,
+        ControlOp::AlterReport { report, .. } => match report {
+            GroupReport::MirrorFrozen(_) => Mark::MirrorFrozen,
+            GroupReport::Recovered { .. } => Mark::RecoverySettled,
+            _ => return,
+        },
+        _ => return,
+    };
+    mark.reach();
 }
 
 fn dispatch_report(catalog: &mut Catalog, group: GroupId, report: GroupReport) {

@@ -8,7 +8,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::api::inputs_outputs::CrashPoint;
 use crate::api::internal_requests::{InternalRequest, InternalResponse};
 use crate::api::request::Response;
 use crate::api::transaction::{TransactionId, TxnDecision};
@@ -19,11 +18,12 @@ use crate::ids::{GroupId, ShardId};
 use crate::limits::{PREPARE_MS_MAX, QUERY_OUTCOME_AFTER_MS};
 use crate::log::command::Op;
 use crate::log::two_phase::ResolveOp;
+use crate::marks::Mark;
 use crate::node_context::NodeContext;
 use crate::shard::Shard;
 use crate::time::Now;
 use crate::tracker::wait_reason::InternalWait;
-use crate::tracker::{CallTarget, InternalCall, RequestTracker};
+use crate::tracker::{CallTarget, InternalCall};
 
 /// How long the leader waits for a participating shard's response before it sends a transaction's
 /// commit decision again.
@@ -145,19 +145,13 @@ impl PendingDecisions {
 
     /// Records that a participant has applied a decision. Returns a `ForgetDecisions` operation
     /// once `FORGET_MAX` decisions have been applied by all their participants.
-    fn record_resolved(
-        &mut self,
-        node: &NodeContext,
-        tracker: &mut RequestTracker,
-        id: TransactionId,
-        shard: ShardId,
-    ) -> Option<Op> {
+    fn record_resolved(&mut self, id: TransactionId, shard: ShardId) -> Option<Op> {
         let delivery = self.deliveries.get_mut(&id)?;
         delivery.remaining.remove(&shard);
         if !delivery.remaining.is_empty() {
             return None;
         }
-        tracker.observe_txn_stage(node, id, CrashPoint::ResolvedEverywhere);
+        Mark::TxnResolvedEverywhere.reach();
         self.completed.push(id);
         (self.completed.len() >= FORGET_MAX).then(|| self.take_forget_op())?
     }
@@ -201,12 +195,7 @@ impl PendingDecisions {
 
     /// Returns the `QueryOutcome` calls for transactions that have been prepared for a while
     /// without a verdict.
-    fn send_due_inquiries(
-        &mut self,
-        node: &NodeContext,
-        tracker: &mut RequestTracker,
-        shard: &Shard,
-    ) -> Vec<InternalCall> {
+    fn send_due_inquiries(&mut self, node: &NodeContext, shard: &Shard) -> Vec<InternalCall> {
         let (group, prepared) = (shard.group(), shard.locks().prepared());
         self.inquire_due_ns
             .retain(|id, _| prepared.contains_key(id));
@@ -218,7 +207,7 @@ impl PendingDecisions {
                 continue;
             }
             *due_ns = next_due_ns;
-            tracker.observe_txn_stage(node, *id, CrashPoint::OutcomeQueried);
+            Mark::TxnOutcomeQueried.reach();
             let Some(anchor) = node.serving_group(group.keyspace, part.anchor) else {
                 continue;
             };
@@ -259,15 +248,11 @@ impl PendingDecisions {
     pub(crate) fn handle_resolve_response(
         &mut self,
         proposer: &mut Proposer<'_>,
-        node: &NodeContext,
-        tracker: &mut RequestTracker,
         id: TransactionId,
         shard: ShardId,
         result: &Result<Response, Error>,
     ) {
-        let forget_op = result
-            .is_ok()
-            .then(|| self.record_resolved(node, tracker, id, shard));
+        let forget_op = result.is_ok().then(|| self.record_resolved(id, shard));
         if let Some(op) = forget_op.flatten().filter(|_| proposer.is_leader()) {
             proposer.enqueue(op);
         }
@@ -280,7 +265,6 @@ impl PendingDecisions {
         &mut self,
         proposer: &mut Proposer<'_>,
         node: &NodeContext,
-        tracker: &mut RequestTracker,
         is_coordinated: impl Fn(&TransactionId) -> bool,
     ) -> Vec<InternalCall> {
         if !proposer.has_applied_in_term() {
@@ -293,7 +277,7 @@ impl PendingDecisions {
             return Vec::new();
         };
         let mut calls = self.retry_deliveries(node, shard, is_coordinated);
-        calls.extend(self.send_due_inquiries(node, tracker, shard));
+        calls.extend(self.send_due_inquiries(node, shard));
         calls
     }
 }

@@ -43,6 +43,7 @@ use crate::catalog::feature_level::FeatureLevel;
 use crate::config::CoreConfig;
 use crate::error::{Error, OpenError};
 use crate::ids::{NodeId, ReplicaId, StoreGeneration};
+use crate::marks::Mark;
 use crate::membership::last_contact::ContactTracker;
 use crate::membership::reachability::Reachability;
 use crate::membership::rollback_detection::{
@@ -240,6 +241,7 @@ impl StoreBootstrap {
     /// Persists that this store must not serve any more, so that the rejection also holds after a
     /// restart at which no peer is reachable.
     pub(super) fn persist_rejection(&mut self, rejection: StoreRejection) {
+        Mark::StoreRejected.reach();
         self.pending_writes.push((
             StoreRejectionKey::encode(),
             StoreRejectionKey::encode_record(rejection),
@@ -452,6 +454,7 @@ impl StoreBootstrap {
         if on_record != self.identity.store && !self.wiped {
             self.wiped = true;
             self.hello_due_ns = 0;
+            Mark::WipeDetected.reach();
             ctx.out.notices.push(OperatorNotice::Wiped);
         }
         match admitted {
@@ -484,6 +487,7 @@ impl StoreBootstrap {
     }
 
     fn become_member(&mut self, generation: StoreGeneration, out: &mut Outputs) {
+        Mark::StoreAdmitted.reach();
         self.identity.admitted_generation = Some(generation);
         self.hello_due_ns = 0;
         self.persist_identity();

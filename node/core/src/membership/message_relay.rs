@@ -39,6 +39,7 @@ use crate::catalog::Catalog;
 use crate::catalog::feature_level::FeatureLevel;
 use crate::ids::{GroupId, NodeId};
 use crate::limits::NODES_MAX;
+use crate::marks::Mark;
 use crate::node_context::NodeContext;
 use crate::time::Now;
 use crate::tracker::RequestTracker;
@@ -162,6 +163,8 @@ impl Membership {
             down,
         };
         if *node.routes != routes {
+            Mark::RelayChanged
+                .reach_if(!routes.relays.is_empty() && routes.relays != node.routes.relays);
             tracker.set_routes(node, Arc::new(routes));
             tracker.out.peer_routes = Some(Arc::clone(&node.routes));
         }

@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::api::inputs_outputs::Outputs;
 use crate::consensus::raft_snapshot::staged_pages::StagedPages;
 use crate::ids::GroupId;
+use crate::marks::Mark;
 use crate::store::write_workspace::WriteWorkspace;
 
 /// The closed groups whose records are kept.
@@ -25,8 +26,10 @@ pub(crate) struct RetainedReplicas {
 impl RetainedReplicas {
     /// Keeps the replica of a closed group. Its `staged` pages are installed if they are complete.
     pub(super) fn insert(&mut self, id: GroupId, staged: StagedPages) {
+        Mark::CopyRetained.reach();
         self.groups.insert(id);
         if staged.is_sealed() {
+            Mark::RetainedSnapshotInstalling.reach();
             self.installing.insert(id, staged);
         }
     }

@@ -215,11 +215,10 @@ impl Mirrors {
     pub(crate) fn on_batch_written(
         &mut self,
         node: &NodeContext,
-        tracker: &mut RequestTracker,
         groups: &Groups,
     ) -> Vec<InternalCall> {
-        let calls = self.on_shards_written(node, &mut *tracker, groups);
-        self.on_pointers_written(node, tracker);
+        let calls = self.on_shards_written(node, groups);
+        self.on_pointers_written();
         calls
     }
 

@@ -13,19 +13,18 @@ use bytes::Bytes;
 use super::coordinator::{RESPONSE_TIMEOUT_MS, poll_interval_ms};
 use super::cut_propagation::nodes_in_zones;
 use super::{MirrorCoordinator, Mirrors};
-use crate::api::inputs_outputs::CrashPoint;
 use crate::api::internal_requests::{InternalRequest, InternalResponse};
 use crate::api::mirror::ServedGeneration;
 use crate::api::request::Response;
-use crate::api::transaction::TransactionId;
 use crate::error::Error;
 use crate::ids::{KeyspaceId, NodeId, ShardId};
+use crate::marks::Mark;
 use crate::node_context::NodeContext;
 use crate::store::keys::MirrorPointerKey;
 use crate::store::write_workspace::WriteWorkspace;
 use crate::time::{MS, Now};
 use crate::tracker::wait_reason::{InternalWait, MirrorCall};
-use crate::tracker::{CallTarget, InternalCall, RequestTracker};
+use crate::tracker::{CallTarget, InternalCall};
 
 /// How long a node that has started rejects reads while it has not compared its pointer with that
 /// of another node, in milliseconds. It covers a lost poll and its repetition.
@@ -302,23 +301,21 @@ impl Mirrors {
         any
     }
 
-    pub(super) fn on_pointers_written(&mut self, node: &NodeContext, tracker: &mut RequestTracker) {
-        let mut advanced = false;
+    pub(super) fn on_pointers_written(&mut self) {
         for zone in self.coordinators.values_mut() {
             let Some(pointer) = zone.writing_pointer.take() else {
                 continue;
             };
             let order = zone.order.as_ref();
             if order.is_some_and(|order| order.cut == pointer.cut) {
+                Mark::MirrorSwitched.reach();
                 zone.freshness
                     .record(pointer.cut.time_ms, zone.order_fresh_ns);
+            } else {
+                Mark::MirrorPointerCopied.reach();
             }
             zone.pointer = Some(pointer);
             zone.finish_order();
-            advanced = true;
-        }
-        if advanced {
-            tracker.observe_txn_stage(node, TransactionId(0), CrashPoint::MirrorSwitched);
         }
     }
 }

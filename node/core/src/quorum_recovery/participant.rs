@@ -10,6 +10,7 @@ use crate::catalog::quorum_recovery::{RecoveryFence, first_term};
 use crate::consensus::Group;
 use crate::error::Error;
 use crate::ids::{GroupId, NodeId, ReplicaId};
+use crate::marks::Mark;
 use crate::node_context::NodeContext;
 use crate::replica::groups::Groups;
 use crate::store::keys::RecoveryFenceKey;
@@ -65,6 +66,7 @@ impl RecoveryParticipant {
             Some(current) if *current == fence => Ok(false),
             Some(current) if current.round >= fence.round => Err(superseded_error()),
             Some(_) | None => {
+                Mark::RecoveryFenced.reach();
                 (self.fence, self.decision) = (Some(fence), None);
                 Ok(true)
             }
@@ -76,6 +78,7 @@ impl RecoveryParticipant {
         if self.fence.as_ref() != Some(&decision.fence) {
             return Err(superseded_error());
         }
+        Mark::RecoveryDecided.reach();
         self.decision = Some(decision);
         Ok(())
     }

@@ -47,7 +47,7 @@ impl RecentWritesCache {
             let Some((_, dropped)) = longest.pop_front() else {
                 break;
             };
-            self.bytes = self.bytes.saturating_sub(dropped.encoded_bytes());
+            self.bytes = self.bytes.strict_sub(dropped.encoded_bytes());
         }
     }
 

@@ -355,12 +355,12 @@ impl Core {
         match wait {
             InternalWait::Commit(wait) => self.handle_commit_step(wait, result),
             InternalWait::DecisionAck { anchor, id, shard } => {
-                self.with_group(anchor, |replica, node, tracker| {
+                self.with_group(anchor, |replica, _, _| {
                     let (decisions, proposer) = (
                         &mut replica.leader_state.decisions,
                         &mut replica.group.proposer(),
                     );
-                    decisions.handle_resolve_response(proposer, node, tracker, id, shard, &result);
+                    decisions.handle_resolve_response(proposer, id, shard, &result);
                 });
             }
             InternalWait::Inquiry { group, id } => {

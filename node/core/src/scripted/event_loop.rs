@@ -8,8 +8,8 @@ use super::node::{node_id, node_index};
 use super::script::{Envelope, Pace, Route, Script};
 use super::{ScriptedCluster, TICK_MS};
 use crate::api::core_routing;
-use crate::api::inputs_outputs::{CrashPoint, Observation};
 use crate::api::request::Response;
+use crate::marks::{Mark, MarkSet};
 use crate::{Input, Outputs};
 
 impl<S: Script> ScriptedCluster<S> {
@@ -138,6 +138,7 @@ impl<S: Script> ScriptedCluster<S> {
         let now = self.clock(node);
         let mut out = Outputs::default();
         let core = self.nodes[node].core_mut(index)?;
+        MarkSet::take_recent();
         for input in inputs {
             core.step(now, input, &mut out);
         }
@@ -150,7 +151,7 @@ impl<S: Script> ScriptedCluster<S> {
             last = Some(durability);
         }
 
-        if reaches(self.crash_at, &out) {
+        if reaches(self.crash_at) {
             self.crash(node);
         } else {
             self.route_outputs(node, index, out);
@@ -160,7 +161,7 @@ impl<S: Script> ScriptedCluster<S> {
 
     /// Runs one turn and writes its batch. Returns `None` if the core is idle or crashes.
     fn run_turn(&mut self, node: usize, index: usize, out: &mut Outputs) -> Option<Durability> {
-        if reaches(self.crash_at, out) {
+        if reaches(self.crash_at) {
             return None;
         }
         let now = self.clock(node);
@@ -168,7 +169,7 @@ impl<S: Script> ScriptedCluster<S> {
         let turn = machine.core_mut(index)?.turn(now, out)?;
         self.turn_bytes_max = self.turn_bytes_max.max(turn.batch.size_bytes());
 
-        if reaches(self.crash_at, out) {
+        if reaches(self.crash_at) {
             return None;
         }
         if turn.durability == Durability::Synced && machine.crashes_at_fsync() {
@@ -268,7 +269,6 @@ impl<S: Script> ScriptedCluster<S> {
     }
 }
 
-fn reaches(crash_at: Option<CrashPoint>, out: &Outputs) -> bool {
-    let is_reached = |observation: &Observation| matches!(observation, Observation::CrashPointReached { stage, .. } if Some(*stage) == crash_at);
-    crash_at.is_some() && out.observations.iter().any(is_reached)
+fn reaches(crash_at: Option<Mark>) -> bool {
+    crash_at.is_some_and(|mark| MarkSet::recent().contains(mark))
 }

@@ -17,10 +17,10 @@ use std::sync::Arc;
 
 use meridian_storage::MemoryEngine;
 
-use crate::api::inputs_outputs::CrashPoint;
 use crate::api::request::{DriverRequest, Response};
 use crate::catalog::Catalog;
 use crate::ids::{KeyspaceId, RequestId, ShardId};
+use crate::marks::Mark;
 use crate::{Core, Error, Input, Now};
 
 pub use node::{ScriptedNode, node_id, node_index};
@@ -53,7 +53,7 @@ pub struct ScriptedCluster<S> {
     pub blocked_links: BTreeSet<(usize, usize)>,
     /// The next node that reaches this stage crashes, and loses its unsent outputs and unsynced
     /// writes. It needs `CoreConfig::observe`.
-    pub crash_at: Option<CrashPoint>,
+    pub crash_at: Option<Mark>,
     /// The node that has crashed at `crash_at`.
     pub crashed: Option<usize>,
     /// The largest number of bytes that any node has written in one turn.

@@ -41,6 +41,8 @@ pub(crate) mod transactions;
 
 mod alter_seal;
 mod applier;
+#[cfg(any(test, feature = "injected-bugs"))]
+mod audit;
 mod change_sequence;
 mod maps;
 mod op_id_import;

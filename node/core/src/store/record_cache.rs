@@ -160,7 +160,7 @@ impl RecordCache {
     fn clear_slot(&mut self, set: usize, way: usize) {
         let slot = self.sets.get_mut(set).and_then(|set| set.get_mut(way));
         if let Some(entry) = slot.and_then(Option::take) {
-            self.bytes = self.bytes.saturating_sub(entry.bytes.len());
+            self.bytes = self.bytes.strict_sub(entry.bytes.len());
         }
     }
 

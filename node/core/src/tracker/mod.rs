@@ -22,13 +22,12 @@ use leader_cache::LeaderCache;
 use wait_reason::{InternalWait, WaitReason};
 use waiters::{ForwardDedup, Waiter, WaiterTable};
 
-use crate::api::inputs_outputs::{CrashPoint, Observation, Outputs, PinnedSnapshot, SyncReadStep};
+use crate::api::inputs_outputs::{Observation, Outputs, PinnedSnapshot, SyncReadStep};
 use crate::api::internal_requests::InternalRequest;
 use crate::api::peer_message::PeerMessage;
 use crate::api::request::{Read, ReadResult, Request, Response};
 use crate::api::request_origin::RequestOrigin;
 use crate::api::request_wait::RequestWait;
-use crate::api::transaction::TransactionId;
 use crate::config::ConfigurableLimits;
 use crate::error::Error;
 use crate::ids::{GroupId, NodeId, RequestId};
@@ -203,19 +202,6 @@ impl RequestTracker {
             self.respond(waiter.origin, rejection);
         }
         None
-    }
-
-    pub(crate) fn observe_txn_stage(
-        &mut self,
-        node: &NodeContext,
-        id: TransactionId,
-        stage: CrashPoint,
-    ) {
-        if node.config.observe {
-            self.out
-                .observations
-                .push(Observation::CrashPointReached { id, stage });
-        }
     }
 
     /// Reports a step of a linearizable read to the simulator's checkers, if the group spans zones.

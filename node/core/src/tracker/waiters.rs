@@ -150,7 +150,11 @@ impl WaiterTable {
 
     /// Reinserts a request under its previous ticket, so that it continues to wait.
     pub(crate) fn put_back(&mut self, ticket: RequestId, waiter: Waiter) {
-        self.by_ticket.insert(ticket, waiter);
+        let other = self.by_ticket.insert(ticket, waiter);
+        assert!(
+            other.is_none(),
+            "internal error: two requests wait under one ticket"
+        );
     }
 
     pub(crate) fn take(&mut self, ticket: RequestId) -> Option<Waiter> {
@@ -174,6 +178,37 @@ impl WaiterTable {
                 } else {
                     now.mono_ns
                 }
+        })
+    }
+
+    /// Checks that every waiter has a deadline within a minute, and that none has outlasted it. A proposed commit
+    /// decision has none: it ends with its log entry, or when this core no longer `leads` its group.
+    #[cfg(any(test, feature = "injected-bugs"))]
+    pub(crate) fn audit(
+        &self,
+        now: Now,
+        transfer_time: Now,
+        leads: impl Fn(GroupId) -> bool,
+    ) -> Result<(), String> {
+        use super::wait_reason::CommitWait;
+
+        let earliest_ns = transfer_time
+            .mono_ns
+            .saturating_sub(1_000 * crate::time::MS);
+        let will_end = |waiter: &&Waiter| {
+            if let WaitReason::Internal(InternalWait::Commit(CommitWait::Decision {
+                group, ..
+            })) = waiter.reason
+            {
+                return leads(group);
+            }
+            // A deadline of 0 ends the wait at the next tick.
+            waiter.deadline_ns == 0
+                || (earliest_ns..=now.after_ms(60_000)).contains(&waiter.deadline_ns)
+        };
+        let endless = self.by_ticket.values().find(|waiter| !will_end(waiter));
+        endless.map_or(Ok(()), |waiter| {
+            Err(format!("at {now:?}, nothing ends the wait of {waiter:?}"))
         })
     }
 

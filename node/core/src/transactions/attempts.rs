@@ -43,6 +43,21 @@ impl CoordinatedAttempts {
         self.open.contains_key(&id)
     }
 
+    /// Checks that the index by op id lists exactly the open attempts.
+    #[cfg(any(test, feature = "injected-bugs"))]
+    pub(crate) fn audit(&self) -> Result<(), String> {
+        let is_listed = |(id, attempt): (&TransactionId, &CoordinatedAttempt)| {
+            let transaction = &attempt.transaction;
+            self.by_op_id
+                .get(&(transaction.keyspace, transaction.op_id.id))
+                == Some(id)
+        };
+        if self.by_op_id.len() == self.open.len() && self.open.iter().all(is_listed) {
+            return Ok(());
+        }
+        Err("the open transactions differ from their index by op id".to_owned())
+    }
+
     /// Removes a transaction attempt from the table, and returns its state.
     pub(super) fn close(&mut self, id: TransactionId) -> Option<CoordinatedAttempt> {
         let attempt = self.open.remove(&id)?;

@@ -26,7 +26,6 @@ use std::collections::BTreeMap;
 use meridian_causal::OpId;
 use rand::Rng;
 
-use crate::api::inputs_outputs::CrashPoint;
 use crate::api::internal_requests::{InternalRequest, InternalResponse};
 use crate::api::request::Response;
 use crate::api::stored_reads::retry_part;
@@ -43,6 +42,7 @@ use crate::leader::zone_progress::ZoneReplicationProgress;
 use crate::limits::{COORDINATIONS_MAX, PREPARE_MS_MAX};
 use crate::log::command::Op;
 use crate::log::two_phase::{DecideOp, TransactOp};
+use crate::marks::Mark;
 use crate::node_context::NodeContext;
 use crate::requests::validate_write::admit_transaction;
 use crate::shard::action_results;
@@ -196,9 +196,12 @@ impl Core {
             is_deciding: false,
         };
         let participants = coordination.participants();
-        self.coordinations.open.insert(id, coordination);
-        self.tracker
-            .observe_txn_stage(&self.node, id, CrashPoint::Began);
+        let other = self.coordinations.open.insert(id, coordination);
+        assert!(
+            other.is_none(),
+            "internal error: two attempts have the same transaction id"
+        );
+        Mark::TxnBegan.reach();
         for shard in participants {
             self.send_prepare(id, shard, 0);
         }
@@ -247,8 +250,7 @@ impl Core {
                     attempt.votes.insert(shard, vote);
                 }
                 if attempt.votes.len() + 1 < attempt.parts.len() {
-                    self.tracker
-                        .observe_txn_stage(&self.node, id, CrashPoint::Voted);
+                    Mark::TxnVoted.reach();
                 } else {
                     self.propose_decision(id);
                 }
@@ -280,8 +282,7 @@ impl Core {
     /// participants have voted. The outcome then depends on that shard's own part of the
     /// transaction.
     fn propose_decision(&mut self, id: TransactionId) {
-        self.tracker
-            .observe_txn_stage(&self.node, id, CrashPoint::Deciding);
+        Mark::TxnDeciding.reach();
         let Some(attempt) = self.coordinations.open.get(&id) else {
             return;
         };
@@ -362,8 +363,7 @@ impl Core {
                     let sharding = self.node.sharding(attempt.transaction.keyspace);
                     transacted.results =
                         merge_results(&attempt, &transacted, |key| sharding.shard_of(key));
-                    self.tracker
-                        .observe_txn_stage(&self.node, id, CrashPoint::DecisionAnnounced);
+                    Mark::TxnAnnounced.reach();
                     let calls = self.with_group(group, |replica, node, _| {
                         replica
                             .leader_state
@@ -439,8 +439,7 @@ impl Core {
         mut attempt: CoordinatedAttempt,
         error: Error,
     ) {
-        self.tracker
-            .observe_txn_stage(&self.node, id, CrashPoint::Aborted);
+        Mark::TxnAborted.reach();
         self.send_verdict(id, &attempt, TxnDecision::Aborted);
         respond_once(&mut attempt, Err(error), &mut self.tracker);
     }

@@ -33,9 +33,7 @@ impl Core {
                 &mut replica.leader_state.decisions,
                 &mut replica.group.proposer(),
             );
-            decisions.tick_decisions(proposer, &self.node, &mut self.tracker, |id| {
-                coordinations.contains(*id)
-            })
+            decisions.tick_decisions(proposer, &self.node, |id| coordinations.contains(*id))
         });
         self.send_all_internal(calls);
     }

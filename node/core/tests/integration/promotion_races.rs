@@ -3,11 +3,11 @@
 
 use bytes::Bytes;
 use meridian_causal::{Content, OpId, ZoneId};
-use meridian_core::api::inputs_outputs::CrashPoint;
 use meridian_core::api::request::AlterAction;
 use meridian_core::api::transaction::{Transaction, TransactionAction};
 use meridian_core::api::write::WriteIntent;
 use meridian_core::catalog::{Keyspace, Mode, PolicyChange, shard_of};
+use meridian_core::marks::Mark;
 
 use crate::promotion::{
     NEW, OLD, SHARDS, THIRD, mirrored_cluster, promote, request_alter, run_until_home,
@@ -132,7 +132,7 @@ fn former_home_resolves_its_prepared_transactions() {
         otherwise: Vec::new(),
     };
 
-    world.crash_at = Some(CrashPoint::Deciding);
+    world.crash_at = Some(Mark::TxnDeciding);
     world.send(OLD, transaction);
     assert_eq!(world.crashed, Some(OLD));
     world.run(5_000);

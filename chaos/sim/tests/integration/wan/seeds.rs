@@ -24,6 +24,8 @@ fn swarm_options(seed: u64) -> RunOptions {
         deaths: ScenarioToggle::Never,
         splits: ScenarioToggle::Never,
         wan: ScenarioToggle::Always,
+        steady: ScenarioToggle::Never,
+        early_end: ScenarioToggle::Never,
         kind: ScenarioKind::Ordinary,
         injected_bugs: InjectedBugs::default(),
     }

@@ -26,6 +26,7 @@ use crate::consensus::Group;
 use crate::consensus::log::is_member;
 use crate::consensus::recovery::rollback_detection::RollbackDetector;
 use crate::ids::{GroupId, ReplicaId};
+use crate::marks::Mark;
 
 impl Group {
     /// Returns the other voter, if the group has exactly two and no pending membership change could
@@ -96,6 +97,7 @@ impl Group {
         self.assign_commit_groups();
         self.rollback_detector =
             RollbackDetector::new(self.log().last_entry_index(), &self.machine);
+        Mark::LostVoterRemoved.reach();
         self.campaign(rng);
         true
     }

@@ -17,6 +17,7 @@ use crate::catalog::Catalog;
 use crate::consensus::Group;
 use crate::error::Error;
 use crate::ids::{NodeId, ReplicaId};
+use crate::marks::Mark;
 
 /// Election timeouts between two transfer attempts. Raft aborts an attempt after one election
 /// timeout.
@@ -60,6 +61,7 @@ impl Group {
         if self.is_fit_to_lead() {
             self.record_optional_transfer();
         }
+        Mark::LeaderTransfer.reach();
         self.raft.transfer_leader(next.0);
         true
     }

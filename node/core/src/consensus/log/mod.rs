@@ -176,10 +176,28 @@ impl GroupLog {
         in_memory.or_else(|| Some(self.spilled.chunk_of(index)?.term))
     }
 
+    /// Checks the size of the entries in memory, and that they have no gap.
+    #[cfg(any(test, feature = "injected-bugs"))]
+    pub(crate) fn audit(&self) -> Result<(), String> {
+        let bytes: u64 = self.entries.iter().map(entry_size).sum();
+        if bytes != self.bytes {
+            return Err(format!(
+                "the log has {bytes} bytes, but counts {}",
+                self.bytes
+            ));
+        }
+
+        let mut pairs = self.entries.iter().zip(self.entries.iter().skip(1));
+        let broken = pairs.find(|(one, next)| next.index != one.index + 1 || next.term < one.term);
+        broken.map_or(Ok(()), |(one, _)| {
+            Err(format!("the log is out of order after entry {}", one.index))
+        })
+    }
+
     /// Drops the entries up to `index` from memory, but keeps them in the log. They must be applied.
     pub(super) fn spill(&mut self, index: u64) {
         while let Some(entry) = self.entries.pop_front_if(|entry| entry.index <= index) {
-            self.bytes = self.bytes.saturating_sub(entry_size(&entry));
+            self.bytes = self.bytes.strict_sub(entry_size(&entry));
             self.spilled
                 .push(entry.index, entry.term, entry_size(&entry));
         }
@@ -347,7 +365,7 @@ impl GroupLog {
         let old_last = self.last_entry_index();
         while self.last_entry_index() >= first {
             if let Some(entry) = self.entries.pop_back() {
-                self.bytes = self.bytes.saturating_sub(entry_size(&entry));
+                self.bytes = self.bytes.strict_sub(entry_size(&entry));
             }
         }
         for entry in entries {
@@ -515,7 +533,7 @@ impl GroupLog {
             .is_some_and(|entry| entry.index <= index)
         {
             if let Some(entry) = self.entries.pop_front() {
-                self.bytes = self.bytes.saturating_sub(entry_size(&entry));
+                self.bytes = self.bytes.strict_sub(entry_size(&entry));
             }
         }
         self.truncated = EntryPosition { index, term };

@@ -2,6 +2,7 @@
 
 use crate::api::inputs_outputs::Observation;
 use crate::consensus::{Group, TurnContext};
+use crate::marks::Mark;
 
 impl Group {
     /// Returns the index through which the log may be compacted without losing a needed copy.
@@ -42,6 +43,7 @@ impl Group {
         context: &mut TurnContext<'_, '_>,
     ) {
         if self.is_witness() {
+            Mark::WitnessSkippedEntries.reach();
             self.machine.skip_to(self.log().truncated().index);
             self.save_machine(context.work);
             self.observe_discard(context);

@@ -20,6 +20,7 @@ use crate::api::request_origin::RequestOrigin;
 use crate::catalog::wan_settings::ReadLeases;
 use crate::consensus::Group;
 use crate::ids::{NodeId, ReplicaId, ShardId};
+use crate::marks::Mark;
 use crate::node_context::NodeContext;
 
 impl Group {
@@ -170,6 +171,7 @@ impl Group {
         }
         if let Some(next) = candidate {
             self.record_optional_transfer();
+            Mark::LeaderTransfer.reach();
             self.raft.transfer_leader(next.0);
         }
     }

@@ -4,6 +4,7 @@
 use crate::api::request_wait::RequestWait;
 use crate::consensus::{AppliedOpOutcome, Group};
 use crate::log::command::{Op, WriteOp, WriteOutcome};
+use crate::marks::Mark;
 use crate::shard::ResolvedTxnPart;
 
 /// Maximum number of writes per group that may wait for keys locked by prepared transactions.
@@ -18,6 +19,11 @@ impl Group {
             .retain(|op| !matches!(op, Op::Decide(_) | Op::DecideWithReads(..)));
     }
 
+    #[cfg(any(test, feature = "injected-bugs"))]
+    pub(crate) fn has_blocked_writes(&self) -> bool {
+        !self.blocked_writes.is_empty()
+    }
+
     /// Holds writes whose keys are locked by a prepared transaction, until a transaction commits or
     /// aborts. A write gets the outcome `Locked` instead if its request is not waiting at this
     /// leader, or if too many writes are held.
@@ -26,6 +32,7 @@ impl Group {
             let is_own_request = op.waiter.node == self.replica.node() && self.is_leader();
             if is_own_request && self.blocked_writes.len() < BLOCKED_WRITES_MAX {
                 self.lock_waits.push((op.waiter.ticket, RequestWait::Lock));
+                Mark::WriteBlocked.reach();
                 self.blocked_writes.push(op);
             } else {
                 self.outcomes.push(AppliedOpOutcome::Write(

@@ -30,6 +30,7 @@ use crate::consensus::{Group, StateMachine, ignore_raft_error};
 use crate::error::Error;
 use crate::ids::{GroupId, NodeId, ReplicaId};
 use crate::limits::SNAPSHOT_PAUSE_MS;
+use crate::marks::Mark;
 use crate::node_context::NodeContext;
 use crate::store::keys;
 use crate::store::write_workspace::WriteWorkspace;
@@ -106,7 +107,9 @@ impl Group {
     /// Otherwise, a leader that missed the response to its first snapshot would keep sending
     /// snapshots forever.
     pub(crate) fn is_snapshot_obsolete(&self, message: &Message) -> bool {
-        message.get_snapshot().get_metadata().index <= self.machine.applied()
+        let is_obsolete = message.get_snapshot().get_metadata().index <= self.machine.applied();
+        Mark::SnapshotObsolete.reach_if(is_obsolete);
+        is_obsolete
     }
 
     /// Holds back a snapshot message and starts to download its snapshot. Returns the first page
@@ -140,6 +143,7 @@ impl Group {
             return None;
         }
 
+        Mark::SnapshotOffered.reach();
         self.download.receiver = Some(IncomingSnapshot::new(message, snapshot));
         self.download.request_page(self.id, now)
     }
@@ -173,6 +177,7 @@ impl Group {
                 && node.catalog.level >= FeatureLevel::STAGED_SNAPSHOTS
                 && !node.config.injected_bugs.erase_before_snapshot.is_on();
             if keeps_state && !node.is_short_of_space() {
+                Mark::SnapshotPageStaged.reach();
                 download.staged.push(id, &records, work);
                 return Ok(());
             }
@@ -180,6 +185,8 @@ impl Group {
             for (from, to) in keys::group_state_ranges(id) {
                 work.delete_range(from, to);
             }
+            Mark::SnapshotErasing.reach();
+            Mark::SnapshotErasingEarly.reach_if(keeps_state);
             receiver.is_erased = true;
             download.has_erased_early |= keeps_state;
         }
@@ -217,6 +224,7 @@ impl Group {
             if receiver.written {
                 download.staged.discard(self.id, work);
             } else {
+                Mark::SnapshotSealed.reach();
                 download.staged.seal(self.id, work);
             }
         }
@@ -233,6 +241,7 @@ impl Group {
         let Some(receiver) = self.download.receiver.take() else {
             return self.machine.applied();
         };
+        Mark::SnapshotInstalled.reach();
         self.machine = machine;
         self.download.has_erased_early = false;
         self.damage.end_stall();

@@ -57,6 +57,10 @@ impl StagedPages {
         records: &[(Bytes, Bytes)],
         work: &mut WriteWorkspace<'_>,
     ) {
+        assert!(
+            !self.is_sealed,
+            "internal error: a page was added to a complete Raft snapshot"
+        );
         let key = StagedSnapshotKey::encode(group, self.numbers.end);
         work.put(key, StagedSnapshotKey::encode_record(records));
         self.numbers.end = self.numbers.end.saturating_add(1);

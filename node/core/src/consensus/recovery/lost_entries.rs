@@ -13,6 +13,7 @@ use raft::eraftpb::{Message, MessageType};
 
 use crate::consensus::Group;
 use crate::ids::ReplicaId;
+use crate::marks::Mark;
 
 /// The followers whose commit index is behind the one that their heartbeats carry.
 #[derive(Debug, Default)]
@@ -76,6 +77,7 @@ impl Group {
         }
 
         (progress.matched, progress.committed_index) = (response.commit, response.commit);
+        Mark::LostEntriesProbed.reach();
         progress.become_probe();
         progress.next_idx = last.saturating_add(1);
         self.fast_path.forget_copy(follower);

@@ -28,6 +28,7 @@ use crate::catalog::{Catalog, Keyspace, KeyspaceReplacement, Mode, Policy, Polic
 use crate::error::Error;
 use crate::ids::KeyspaceId;
 use crate::limits::KEYSPACES_MAX;
+use crate::marks::Mark;
 
 pub(super) use progress::abandon_sealing;
 pub(super) use progress::apply_report;
@@ -197,6 +198,8 @@ pub(super) fn create_successor(
     }
     let id = catalog.next_keyspace;
     catalog.next_keyspace = KeyspaceId(id.0.saturating_add(1));
+    Mark::AlterStarted.reach();
+    Mark::SplitStarted.reach_if(shards > old.shards);
     let mut keyspace = replica_placement::new_keyspace(catalog, id, "", shards, policy, nonce);
     // Fencing tokens are ordered by epoch first, so a higher epoch makes the successor's tokens
     // greater than all earlier ones.
@@ -235,6 +238,7 @@ fn cancel(catalog: &mut Catalog, old: &Keyspace) -> Result<Response, Error> {
 
 /// Abandons the alter or promotion in progress, and deletes its successor keyspace.
 pub(super) fn abandon_alter(catalog: &mut Catalog, old: KeyspaceId) {
+    Mark::AlterAbandoned.reach();
     let keyspace = catalog.keyspaces.get_mut(&old);
     if let Some(alter) = keyspace.and_then(|keyspace| keyspace.alter.take()) {
         catalog.keyspaces.remove(&alter.successor);

@@ -10,6 +10,7 @@ use crate::catalog::{
 };
 use crate::control::{fallback, zone_copies};
 use crate::ids::{GroupId, KeyspaceId};
+use crate::marks::Mark;
 
 /// Records a group's progress in a keyspace alter, and starts the alter's next stage once all
 /// groups have reported.
@@ -58,6 +59,7 @@ fn apply_stage_report(catalog: &mut Catalog, group: GroupId, report: GroupReport
         GroupReport::NearlyCaughtUp => {
             alter.filled.insert(group);
             if all_reported(&alter.filled) && alter.sealing == 0 {
+                Mark::AlterSealing.reach();
                 alter.sealing = next_revision;
                 if alter.promotion.is_some() {
                     transfer_name(catalog, old);
@@ -154,6 +156,7 @@ pub(in crate::control) fn restart_rounds_for_handover(catalog: &mut Catalog, lev
 /// for clients. Also removes the keyspaces that had the name earlier and have no data left to hand
 /// over.
 fn transfer_name(catalog: &mut Catalog, old: KeyspaceId) {
+    Mark::AlterSwitched.reach();
     // No zone will mirror the old keyspace from now on, so stop waiting for its former home zone to
     // become its mirror.
     if let Some(current) = catalog.keyspaces.get(&old).cloned() {
@@ -267,6 +270,7 @@ pub(in crate::control) fn drop_old_groups(
     old: KeyspaceId,
     status: WriteRecoveryStatus,
 ) {
+    Mark::OldGroupsDropped.reach();
     if status == WriteRecoveryStatus::Complete {
         zone_copies::retain_replicas(catalog, old);
     }

@@ -120,6 +120,22 @@ impl LeaseTable {
         self.loaded_term.is_some() && self.active.is_empty() && self.waiter_count == 0
     }
 
+    /// Checks the count of the queued acquisitions, and that only a leader has any.
+    #[cfg(any(test, feature = "injected-bugs"))]
+    pub(crate) fn audit(&self, is_leader: bool) -> Result<(), String> {
+        let queued: usize = self.queues.values().map(VecDeque::len).sum();
+        if queued != self.waiter_count || self.queues.values().any(VecDeque::is_empty) {
+            return Err(format!(
+                "{queued} acquisitions are queued, but {} are counted",
+                self.waiter_count
+            ));
+        }
+        if !is_leader && queued + self.active.len() > 0 {
+            return Err("a follower times leases or queues acquisitions".to_owned());
+        }
+        Ok(())
+    }
+
     /// Returns whether the lease has a holder and its end has not been proposed.
     pub(super) fn is_held(&self, name: &Bytes) -> bool {
         self.active
@@ -313,7 +329,7 @@ impl LeaseTable {
         if queue.is_empty() {
             self.queues.remove(&attempt.name);
         }
-        self.waiter_count = self.waiter_count.saturating_sub(1);
+        self.waiter_count = self.waiter_count.strict_sub(1);
         removed
     }
 
@@ -325,7 +341,7 @@ impl LeaseTable {
         if queue.is_empty() {
             self.queues.remove(name);
         }
-        self.waiter_count = self.waiter_count.saturating_sub(1);
+        self.waiter_count = self.waiter_count.strict_sub(1);
         self.record_offer(&first.acquire, now);
         Some(first)
     }
@@ -361,7 +377,7 @@ impl LeaseTable {
             timed_out.extend::<VecDeque<PendingAcquire>>(late);
         }
         self.queues.retain(|_, queue| !queue.is_empty());
-        self.waiter_count = self.waiter_count.saturating_sub(timed_out.len());
+        self.waiter_count = self.waiter_count.strict_sub(timed_out.len());
         timed_out
     }
 

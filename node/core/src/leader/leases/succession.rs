@@ -13,6 +13,7 @@ use super::LeaseTable;
 use crate::api::internal_requests::{InternalRequest, LeaseTimes};
 use crate::catalog::feature_level::FeatureLevel;
 use crate::consensus::Group;
+use crate::marks::Mark;
 use crate::node_context::NodeContext;
 use crate::time::{MS, Now};
 use crate::tracker::{CallTarget, InternalCall};
@@ -80,6 +81,7 @@ impl LeaseTable {
             return;
         }
 
+        Mark::LeaseTimesInherited.reach();
         let remaining = report.remaining_ms.into_iter();
         self.inherited_ns = remaining
             .map(|(token, ms)| (token, now.after_ms(ms)))

@@ -30,14 +30,13 @@ use super::codec::{self, KeyedRecords as Page};
 use super::predecessor_reuse::{PredecessorCopy, RangeHashes};
 use super::promotion_freeze::is_frozen;
 use super::{Mirrors, StorageKeyRange};
-use crate::api::inputs_outputs::CrashPoint;
 use crate::api::internal_requests::InternalResponse;
 use crate::api::mirror::{MirrorPage, MirrorReceiveOrder, ShardMirrorReport};
-use crate::api::transaction::TransactionId;
 use crate::catalog::mirror_placement::{has_mirror, mirror_replicas, zones_to_mirror};
 use crate::error::Error;
 use crate::ids::{KeyspaceId, ShardId};
 use crate::limits::SNAPSHOT_PAUSE_MS;
+use crate::marks::Mark;
 use crate::node_context::NodeContext;
 use crate::replica::groups::Groups;
 use crate::store::keys::{
@@ -46,7 +45,7 @@ use crate::store::keys::{
 use crate::store::record::RecordError;
 use crate::store::write_workspace::WriteWorkspace;
 use crate::time::Now;
-use crate::tracker::{InternalCall, RequestTracker};
+use crate::tracker::InternalCall;
 
 /// How long a node keeps a shard after it has moved to another node, in milliseconds. Nodes that
 /// have not yet learned of the move still read the shard here.
@@ -136,7 +135,10 @@ impl MirrorShard {
     fn is_generation_number_taken(&self, order: &MirrorReceiveOrder) -> bool {
         let newest = self.newest_generation();
         let stored = self.generation(order.generation);
-        order.generation <= newest && stored.is_none_or(|stored| stored.view != order.cut.view)
+        let is_taken =
+            order.generation <= newest && stored.is_none_or(|stored| stored.view != order.cut.view);
+        Mark::MirrorNumberTaken.reach_if(is_taken);
+        is_taken
     }
 
     /// Returns whether the shard holds part of a different snapshot than the one that it has now
@@ -342,7 +344,6 @@ impl Mirrors {
     pub(super) fn on_shards_written(
         &mut self,
         node: &NodeContext,
-        tracker: &mut RequestTracker,
         groups: &Groups,
     ) -> Vec<InternalCall> {
         let mut has_written = false;
@@ -359,7 +360,7 @@ impl Mirrors {
             return Vec::new();
         }
 
-        tracker.observe_txn_stage(node, TransactionId(0), CrashPoint::MirrorPage);
+        Mark::MirrorPage.reach();
         self.request_pages(node, groups)
     }
 }

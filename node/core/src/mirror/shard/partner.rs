@@ -11,6 +11,7 @@ use crate::api::mirror::{MirrorBase, MirrorReceiveOrder, ServedGeneration, Shard
 use crate::catalog::mirror_placement::mirror_replicas;
 use crate::ids::{KeyspaceId, NodeId, ShardId};
 use crate::limits::MIRROR_CATCH_UP_WINDOW_MS;
+use crate::marks::Mark;
 use crate::node_context::NodeContext;
 use crate::store::keys::CompleteGeneration;
 use crate::time::Now;
@@ -104,6 +105,8 @@ impl MirrorShard {
         // The coordinator waits for a replica that has its generation, even if the replica knows of
         // a later one. The only pointer to that one may have been lost with a disk.
         let is_awaited = !is_behind || self.newest_generation() >= announced;
+        Mark::MirrorReplicaBehind.reach_if(is_behind);
+        Mark::MirrorPointerLost.reach_if(is_behind && is_awaited && offered.is_some());
         let takes_order = is_awaited || is_stuck || is_nearly_current || self.order == offered;
         if self.is_catching_up() && !is_stuck {
             // A full copy that restarted with every new generation might never finish.

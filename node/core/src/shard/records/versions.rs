@@ -133,26 +133,30 @@ pub fn scan(
 /// to its counts of keys, conflicts and tombstones.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(in crate::shard) struct IndexContribution {
-    is_live: bool,
-    live_bytes: usize,
+    pub(in crate::shard) is_live: bool,
+    pub(in crate::shard) live_bytes: usize,
     /// Whether the key is in the index of keys with conflicts. Here siblings count as duplicates
     /// only if they have the same op id, at every feature level. Readers of the index must
     /// therefore skip keys whose siblings have equal content.
-    is_conflict: bool,
+    pub(in crate::shard) is_conflict: bool,
     /// Whether the set has both a tombstone and a live sibling.
     is_delete_conflict: bool,
     /// The dots of all siblings if all of them are tombstones, and otherwise empty.
-    tombstones: Vec<Dot>,
+    pub(in crate::shard) tombstones: Vec<Dot>,
     /// The times at which the key is listed in the expiry index, sorted and without duplicates.
     /// These are the expiry times of the live siblings, and those of the key that concurrent
     /// counter increments would otherwise outlive.
-    expiries: Vec<u64>,
+    pub(in crate::shard) expiries: Vec<u64>,
 }
 
 impl IndexContribution {
     /// Computes a sibling set's contribution to the shard's indexes and totals. A subkey does not
     /// count as a key, and its siblings do not count as a conflict.
-    fn new(name: &[u8], set: &SiblingSet, subkeys: Option<SubkeySummary>) -> Self {
+    pub(in crate::shard) fn new(
+        name: &[u8],
+        set: &SiblingSet,
+        subkeys: Option<SubkeySummary>,
+    ) -> Self {
         let (is_live, is_map) = (set.has_live(), SubkeySummary::has_visible_fields(subkeys));
         let is_key = Subkey::parse(name).is_none();
         let tombstones = if is_live {

@@ -18,6 +18,7 @@ use meridian_storage::TolerantRead;
 use crate::catalog::key_hash;
 use crate::error::Error;
 use crate::log::command::AntiEntropyJoinAtOp;
+use crate::marks::Mark;
 use crate::shard::applier::{Applier, LoadedKey};
 use crate::shard::records::versions;
 use crate::store::keys::{OpIdRecord, VersionKey};
@@ -175,6 +176,7 @@ impl Applier<'_, '_, '_> {
         // because it does not wait for this zone's mirrors. If the key simply disappeared here,
         // those mirrors would serve it forever (protocol rule 24). Only `drop_tombstones` removes a
         // tombstone, and only after the mirrors have passed it.
+        Mark::JoinEmptiedKey.reach_if(state.set.is_empty() && before.has_live());
         if Subkey::parse(key).is_some() {
             // Clear the expiry times, so that a deleted expiry subkey is not mistaken for one that
             // has expired.

@@ -24,7 +24,7 @@ use crate::store::keys::{DecisionKey, IntentKey, ShardPrefix};
 use crate::store::txn_records::{CommitDecision, TransactionIntent};
 
 /// The transactions that hold a lock on one key.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct KeyLockHolders {
     writer: Option<TransactionId>,
     readers: BTreeSet<TransactionId>,
@@ -70,6 +70,14 @@ impl ShardLocks {
             Ok(())
         })?;
         Ok(locks)
+    }
+
+    #[cfg(any(test, feature = "injected-bugs"))]
+    pub(in crate::shard) fn has_same_locks(&self, other: &Self) -> bool {
+        self.keys == other.keys
+            && self.ranges.len() == other.ranges.len()
+            && self.prepared.keys().eq(other.prepared.keys())
+            && self.decided.keys().eq(other.decided.keys())
     }
 
     /// Returns the transactions that are prepared in this shard.

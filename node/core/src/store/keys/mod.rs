@@ -285,7 +285,7 @@ fn key_suffix(store_key: &[u8]) -> Result<&[u8], Error> {
 }
 
 /// Returns the range of all storage keys of one kind and shard.
-fn kind_range(kind: RecordKind, shard_prefix: ShardPrefix) -> (Vec<u8>, Vec<u8>) {
+pub(crate) fn kind_range(kind: RecordKind, shard_prefix: ShardPrefix) -> (Vec<u8>, Vec<u8>) {
     let from = begin_key(kind, shard_prefix, 0);
     let to = prefix_end(&from);
     (from, to)

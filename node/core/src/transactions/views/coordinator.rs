@@ -7,15 +7,15 @@ use rand::Rng;
 use rand::rngs::StdRng;
 
 use super::ViewTable;
-use crate::api::inputs_outputs::CrashPoint;
 use crate::api::internal_requests::{InternalRequest, InternalResponse};
 use crate::api::request::Response;
 use crate::api::request_origin::{RequestOrigin, Requester};
-use crate::api::transaction::{TransactionId, ViewHandle};
+use crate::api::transaction::ViewHandle;
 use crate::catalog::Mode;
 use crate::error::Error;
 use crate::ids::{KeyspaceId, NodeId, ShardId};
 use crate::limits::READ_VIEWS_MAX;
+use crate::marks::Mark;
 use crate::node_context::NodeContext;
 use crate::time::Now;
 use crate::tracker::wait_reason::{InternalWait, ViewPinTarget};
@@ -179,7 +179,7 @@ impl ViewTable {
                 if opening.pins.len() < usize::from(opening.shards) {
                     return Vec::new();
                 }
-                tracker.observe_txn_stage(node, TransactionId(0), CrashPoint::AllPinned);
+                Mark::ViewAllPinned.reach();
                 return opening.confirm_all(node.now, view);
             }
             Ok(_) => Error::NoQuorum,

@@ -76,6 +76,32 @@ impl ViewTable {
         self.blocked.retain(|_, blocked| blocked.group != group);
     }
 
+    /// Checks that no snapshot is pinned without an owner: each view expires, and each blocked read has a request.
+    #[cfg(any(test, feature = "injected-bugs"))]
+    pub(crate) fn audit(
+        &self,
+        now: crate::time::Now,
+        tracker: &crate::tracker::RequestTracker,
+    ) -> Result<(), String> {
+        let period = now.mono_ns
+            ..=now.after_ms(crate::limits::VIEW_MS_MAX.max(crate::limits::CUT_RESUME_MS));
+        if let Some((id, _)) = self
+            .pinned
+            .iter()
+            .find(|(_, view)| !period.contains(&view.expires_ns))
+        {
+            return Err(format!("view {id} does not expire in time"));
+        }
+
+        let orphan = self
+            .blocked
+            .keys()
+            .find(|ticket| tracker.waiters.get(**ticket).is_none());
+        orphan.map_or(Ok(()), |ticket| {
+            Err(format!("the blocked read {ticket:?} has no request"))
+        })
+    }
+
     /// Abandons all views that are being opened, after a store failure. Returns the request senders
     /// that wait for them.
     pub(crate) fn take_origins(&mut self) -> Vec<RequestOrigin> {

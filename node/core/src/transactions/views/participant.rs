@@ -10,7 +10,7 @@ use meridian_storage::View;
 use super::ViewTable;
 use super::reads::reads_key;
 use crate::api::backup::BackupSelection;
-use crate::api::inputs_outputs::{CrashPoint, Observation, PinnedSnapshot};
+use crate::api::inputs_outputs::{Observation, PinnedSnapshot};
 use crate::api::internal_requests::InternalResponse;
 use crate::api::request::{Query, Response};
 use crate::api::request_origin::RequestOrigin;
@@ -22,6 +22,7 @@ use crate::limits::{
     BARRIER_ROUND_TRIPS, CUT_RESUME_MS, MULTI_ZONE_BARRIER_MS_MAX, READ_VIEWS_MAX,
     VIEW_BARRIER_EXTENSION_MS, VIEW_BARRIER_MS_MAX, VIEW_MS_MAX,
 };
+use crate::marks::Mark;
 use crate::node_context::NodeContext;
 use crate::replica::groups::Groups;
 use crate::shard::{PreparedPart, ResolvedTxnPart};
@@ -33,7 +34,7 @@ use crate::tracker::{RequestTracker, RoutedRequest};
 /// taken.
 pub(crate) struct PinnedView {
     view: Arc<dyn View>,
-    expires_ns: u64,
+    pub(super) expires_ns: u64,
     /// Each group's log index and term when the snapshot was taken.
     pub(super) groups: BTreeMap<GroupId, (u64, u64)>,
     /// The transactions that were prepared when the snapshot was taken, and have not committed or
@@ -279,7 +280,7 @@ impl ViewTable {
             replica.group.wake();
         }
         self.pinned.insert(id, view);
-        tracker.observe_txn_stage(node, TransactionId(0), CrashPoint::Pinned);
+        Mark::ViewPinned.reach();
         Ok(())
     }
 

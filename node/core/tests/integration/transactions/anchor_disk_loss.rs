@@ -72,7 +72,7 @@ fn acknowledged_transaction_stays_committed_on_the_participant_with_an_intact_di
 fn undecided_attempt_that_started_after_the_disk_loss_is_aborted_as_usual() {
     let (mut world, shards) = two_node_zone();
     lose_disk(&mut world, shards[0]);
-    world.crash_at = Some(CrashPoint::Deciding);
+    world.crash_at = Some(Mark::TxnDeciding);
     let _unknown = world.transact(&shards, "new");
     assert_eq!(world.crashed, Some(1));
     world.start(1);

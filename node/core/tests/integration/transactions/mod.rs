@@ -11,7 +11,6 @@ mod views;
 
 use bytes::Bytes;
 use meridian_causal::{Content, OpId, SiblingSet};
-use meridian_core::api::inputs_outputs::CrashPoint;
 use meridian_core::api::internal_requests::InternalRequest;
 use meridian_core::api::peer_message::PeerMessage;
 use meridian_core::api::request::{
@@ -23,6 +22,7 @@ use meridian_core::api::transaction::{
 use meridian_core::api::write::WriteIntent;
 use meridian_core::catalog::{Policy, shard_of};
 use meridian_core::ids::{KeyspaceId, NodeId, RequestId, ShardId};
+use meridian_core::marks::Mark;
 use meridian_core::scripted::{Envelope, ScriptedNode};
 use meridian_core::{Error, Input};
 use meridian_storage::Engine;

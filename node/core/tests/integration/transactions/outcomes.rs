@@ -9,15 +9,15 @@ use super::*;
 #[test]
 fn crash_at_any_stage_keeps_a_transaction_atomic_and_leaves_no_lock() {
     let stages = [
-        CrashPoint::Began,
-        CrashPoint::Prepared,
-        CrashPoint::Voted,
-        CrashPoint::Deciding,
-        CrashPoint::Decided,
-        CrashPoint::DecisionAnnounced,
-        CrashPoint::Resolved,
-        CrashPoint::ResolvedEverywhere,
-        CrashPoint::DecisionDeleted,
+        Mark::TxnBegan,
+        Mark::TxnPrepared,
+        Mark::TxnVoted,
+        Mark::TxnDeciding,
+        Mark::TxnDecided,
+        Mark::TxnAnnounced,
+        Mark::TxnResolved,
+        Mark::TxnResolvedEverywhere,
+        Mark::TxnDecisionDeleted,
     ];
     for stage in stages {
         let mut world = TransactionCluster::new();
@@ -33,15 +33,15 @@ fn crash_at_any_stage_keeps_a_transaction_atomic_and_leaves_no_lock() {
             assert_eq!(value, "new", "{stage:?}");
         }
         let decided = [
-            CrashPoint::DecisionAnnounced,
-            CrashPoint::Resolved,
-            CrashPoint::ResolvedEverywhere,
-            CrashPoint::DecisionDeleted,
+            Mark::TxnAnnounced,
+            Mark::TxnResolved,
+            Mark::TxnResolvedEverywhere,
+            Mark::TxnDecisionDeleted,
         ];
         if decided.contains(&stage) {
             assert_eq!(value, "new", "{stage:?}");
         }
-        if [CrashPoint::Began, CrashPoint::Voted, CrashPoint::Deciding].contains(&stage) {
+        if [Mark::TxnBegan, Mark::TxnVoted, Mark::TxnDeciding].contains(&stage) {
             assert_eq!(value, "old", "{stage:?}");
         }
         world.assert_unlocked(&[0, 1, 2]);

@@ -86,7 +86,7 @@ fn stale_leader_cannot_open_a_view() {
 #[test]
 fn view_barrier_is_released_quickly_after_the_coordinator_crashes() {
     let mut world = TransactionCluster::new();
-    world.crash_at = Some(CrashPoint::AllPinned);
+    world.crash_at = Some(Mark::ViewAllPinned);
     let coordinator = world.leader(0);
     world.open_view(coordinator);
     assert_eq!(world.crashed, Some(coordinator));

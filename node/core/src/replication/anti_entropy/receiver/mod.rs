@@ -29,6 +29,7 @@ use crate::error::Error;
 use crate::ids::{GroupId, NodeId, ReplicationEndpoint};
 use crate::limits::{ANTI_ENTROPY_PAUSE_MS, VIEW_LINGER_MS_MAX};
 use crate::log::command::{AntiEntropyJoinAtOp, Op};
+use crate::marks::Mark;
 use crate::replication::ReplicationContext;
 use crate::replication::anti_entropy::completed_rounds::CompletedRounds;
 use crate::replication::anti_entropy::join_queue::JoinQueue;
@@ -492,6 +493,7 @@ fn abandon_logged_round(proposer: &mut Proposer<'_>, source: ZoneId) {
     if proposer.queued_ops() > 0 {
         return;
     }
+    Mark::AntiEntropyAbandoned.reach();
     let snapshot = VersionVector::new();
     proposer.enqueue(Op::AntiEntropyBegin {
         source,

@@ -1,0 +1,176 @@
+//! Injects faults at the marks that `nemesis::aim` chooses. A node that crashes at a mark does so in the step that
+//! reaches it, before any output of that step is sent.
+//!
+//! Later faults tend to end a wait that would otherwise be endless, for example by restarting the node. Some
+//! runs therefore end their faults after a strike.
+
+use meridian_core::marks::{Mark, MarkSet};
+use rand::rngs::SmallRng;
+
+use super::World;
+use super::event::Event;
+use crate::nemesis::aim::{Aim, Frequency};
+use crate::nemesis::{FaultAction, FaultKind};
+use crate::operator_plan::OperatorAction;
+use crate::rng::{MS, RandomDraws, RngStreams, SEC};
+use crate::scenario::Scenario;
+
+/// The fraction of strikes that also start an administrative operation.
+const OPERATION_SHARE: f64 = 0.45;
+
+/// Of those, the fraction whose node is absent for the whole operation.
+const ABSENCE_SHARE: f64 = 0.6;
+
+/// The fraction of strikes that consist of two faults.
+const DOUBLE_FAULT_SHARE: f64 = 0.3;
+
+/// The fraction of strikes that hit another node of the zone, with which the first may be in the middle of an exchange.
+const NEIGHBOR_SHARE: f64 = 0.35;
+
+/// The fraction of restarts after which the disk is slow for a while, as with cold caches.
+const COLD_START_SHARE: f64 = 0.5;
+
+/// In a run that may end early, the fractions of the strikes at rare and at frequent marks that are its last.
+const LAST_STRIKE_SHARES: (f64, f64) = (0.2, 0.05);
+
+/// The time from the last strike until all faults are healed, in milliseconds.
+const END_DELAY_MS: std::ops::Range<u64> = 500..14_000;
+
+/// The state of the aimed faults of a run.
+#[derive(Debug)]
+pub(super) struct AimedFaults {
+    pub(super) aim: Aim,
+    rng: SmallRng,
+    /// The node of the strike that has ended the faults.
+    pub(super) last_victim: Option<usize>,
+}
+
+impl AimedFaults {
+    pub(super) fn new(scenario: &Scenario, streams: RngStreams) -> Self {
+        Self {
+            aim: Aim::new(streams, scenario.faults.start_ns),
+            rng: streams.stream("aimed-faults", 0),
+            last_victim: None,
+        }
+    }
+}
+
+impl World {
+    /// Returns the faults that strike `node` at one of the marks that it has just reached, and may start an
+    /// administrative operation.
+    pub(super) fn strike_at_marks(&mut self, node: usize) -> Vec<(FaultKind, FaultAction)> {
+        let (now, reached) = (self.queue.now(), MarkSet::take_recent());
+        if !self.scenario.faults.is_aimed || !self.has_new_faults() {
+            return Vec::new();
+        }
+        let Some(mark) = self.aimed.aim.strike(now, reached) else {
+            return Vec::new();
+        };
+        if self.trace.is_enabled() {
+            self.trace
+                .record(now, format_args!("strike n{} at {mark:?}", node + 1));
+        }
+
+        let has_operation = self.aimed.rng.chance(OPERATION_SHARE) && self.start_second_operation();
+        let victim = self.choose_victim(node);
+        self.consider_early_end(victim, mark);
+
+        let count = 1 + usize::from(self.aimed.rng.chance(DOUBLE_FAULT_SHARE));
+        let faults = (0..count).filter_map(|_| self.nemesis.fault_at(victim, &mut self.aimed.rng));
+        let mut faults: Vec<_> = faults.collect();
+
+        if has_operation && self.aimed.rng.chance(ABSENCE_SHARE) {
+            faults = vec![self.draw_absence(victim)];
+        }
+        faults
+    }
+
+    /// Returns a fault by which `node` misses a whole operation, and then continues what it was doing before.
+    fn draw_absence(&mut self, node: usize) -> (FaultKind, FaultAction) {
+        let for_ns = self.aimed.rng.between(2, 9) * SEC;
+        if self.scenario.faults.weight(FaultKind::StallDisk) > 0 && self.aimed.rng.chance(0.7) {
+            return (
+                FaultKind::StallDisk,
+                FaultAction::StallDisk { node, for_ns },
+            );
+        }
+
+        let nodes = vec![(node, for_ns)];
+        (FaultKind::Crash, FaultAction::Crash { nodes })
+    }
+
+    fn choose_victim(&mut self, node: usize) -> usize {
+        let mut neighbors = self.nodes_in(self.scenario.topology.zone_of(node));
+        neighbors.retain(|other| *other != node);
+
+        let rng = &mut self.aimed.rng;
+        let neighbor = rng.pick(&neighbors).filter(|_| rng.chance(NEIGHBOR_SHARE));
+        neighbor.copied().unwrap_or(node)
+    }
+
+    /// May slow down the disk of a node that is about to restart, so that messages overtake its recovery.
+    pub(super) fn draw_cold_start(&mut self, node: usize) {
+        let is_possible =
+            self.scenario.faults.is_aimed && self.scenario.faults.weight(FaultKind::SlowDisk) > 0;
+        let rng = &mut self.aimed.rng;
+        if is_possible && rng.chance(COLD_START_SHARE) {
+            let (factor, for_ns) = (rng.between(20, 100), rng.between(500, 3_000) * MS);
+            self.apply_fault(FaultAction::SlowDisk {
+                node,
+                factor,
+                for_ns,
+            });
+        }
+    }
+
+    /// Returns whether the nemesis may still start faults.
+    pub(super) const fn has_new_faults(&self) -> bool {
+        !self.is_healing && self.aimed.last_victim.is_none()
+    }
+
+    /// Starts one of the kinds of operation that the scenario has, since its checkers expect no others. Returns
+    /// whether it has any.
+    fn start_second_operation(&mut self) -> bool {
+        let scenario = &self.scenario;
+        let actions = [
+            (scenario.alters > 0, OperatorAction::Alter(0)),
+            (scenario.splits > 0, OperatorAction::Split(2)),
+            (scenario.promotions > 0, OperatorAction::Promote(0)),
+            (
+                scenario.alters + scenario.splits > 0,
+                OperatorAction::Cancel,
+            ),
+            (
+                scenario.has_member_requests(),
+                OperatorAction::ChangeMembers,
+            ),
+        ];
+        let possible: Vec<_> = actions
+            .into_iter()
+            .filter(|(is_possible, _)| *is_possible)
+            .collect();
+
+        if let Some(&(_, action)) = self.aimed.rng.pick(&possible) {
+            self.queue.after(0, Event::Operate { action, attempt: 0 });
+        }
+        !possible.is_empty()
+    }
+
+    fn consider_early_end(&mut self, node: usize, mark: Mark) {
+        let (rare, frequent) = LAST_STRIKE_SHARES;
+        let (now, rng) = (self.queue.now(), &mut self.aimed.rng);
+        let is_last = rng.chance(if Frequency::of(mark) == Frequency::Constant {
+            frequent
+        } else {
+            rare
+        });
+        if !self.scenario.may_end_early || !is_last || now < 6 * SEC {
+            return;
+        }
+
+        let end_ns = now + rng.between(END_DELAY_MS.start, END_DELAY_MS.end) * MS;
+        self.scenario.duration_ns = self.scenario.duration_ns.min(end_ns);
+        self.aimed.last_victim = Some(node);
+        self.queue.at(end_ns, Event::Heal);
+    }
+}

@@ -1,0 +1,127 @@
+//! Compares a shard's totals, indexes and locks with a recount of its records.
+
+use std::collections::BTreeSet;
+use std::ops::ControlFlow;
+
+use meridian_storage::Read;
+
+use super::records::versions::IndexContribution;
+use super::{Shard, ShardLocks};
+use crate::error::Error;
+use crate::store::keys::{
+    ConflictKey, ExpiryKey, RecordKind, ShardPrefix, TombstoneKey, VersionKey, kind_range,
+};
+
+/// The totals of a shard, and the store keys of its indexes.
+#[derive(Debug, Default)]
+struct Recount {
+    keys: usize,
+    live_bytes: usize,
+    conflicts: BTreeSet<Vec<u8>>,
+    tombstones: BTreeSet<Vec<u8>>,
+    expiries: BTreeSet<Vec<u8>>,
+}
+
+impl Shard {
+    /// Describes the first difference. A shard with an unreadable record passes, because damage is not a bug.
+    pub(crate) fn audit(&self, read: &dyn Read) -> Result<(), String> {
+        self.find_difference(read)
+            .ok()
+            .flatten()
+            .map_or(Ok(()), Err)
+    }
+
+    fn find_difference(&self, read: &dyn Read) -> Result<Option<String>, Error> {
+        let (prefix, meta, found) = (self.group.into(), &self.meta, self.recount(read)?);
+        let totals = [
+            ("keys", meta.keys, found.keys),
+            ("conflicts", meta.conflicts, found.conflicts.len()),
+            ("tombstones", meta.tombstones, found.tombstones.len()),
+            ("live bytes", meta.live_bytes.total, found.live_bytes),
+        ];
+        if let Some((name, counted, found)) = totals
+            .iter()
+            .find(|(_, counted, found)| *counted != *found as u64)
+        {
+            return Ok(Some(format!(
+                "the shard has {found} {name}, but counts {counted}"
+            )));
+        }
+
+        let indexes = [
+            (RecordKind::Conflict, found.conflicts),
+            (RecordKind::Tombstone, found.tombstones),
+            (RecordKind::Expiry, found.expiries),
+        ];
+        for (kind, expected) in indexes {
+            if let Some(key) = stored_keys(read, prefix, kind)?
+                .symmetric_difference(&expected)
+                .next()
+            {
+                let state = if expected.contains(key) {
+                    "lacks"
+                } else {
+                    "has the obsolete entry"
+                };
+                return Ok(Some(format!(
+                    "the {kind:?} index {state} {}",
+                    key.escape_ascii()
+                )));
+            }
+        }
+
+        let is_locked_as_stored = ShardLocks::load(read, prefix)?.has_same_locks(&self.locks);
+        Ok((!is_locked_as_stored).then(|| "the locks differ from the stored intents".to_owned()))
+    }
+
+    fn recount(&self, read: &dyn Read) -> Result<Recount, Error> {
+        let (prefix, mut found) = (ShardPrefix::from(self.group), Recount::default());
+        let mut count = |store_key: &[u8], record: &[u8]| -> Result<(), Error> {
+            let name = VersionKey::user_key(store_key)?;
+            let set = VersionKey::decode_borrowed(store_key, record)?.1;
+            let part =
+                IndexContribution::new(name, &set, VersionKey::subkey_summary(store_key, record)?);
+
+            found.keys += usize::from(part.is_live);
+            found.live_bytes += part.live_bytes * usize::from(self.meta.live_bytes.includes(name));
+            found
+                .conflicts
+                .extend(part.is_conflict.then(|| ConflictKey::encode(prefix, name)));
+            found.tombstones.extend(
+                part.tombstones
+                    .iter()
+                    .map(|dot| TombstoneKey::encode(prefix, *dot)),
+            );
+            found.expiries.extend(
+                part.expiries
+                    .iter()
+                    .map(|at_ms| ExpiryKey::encode(prefix, *at_ms, name)),
+            );
+            Ok(())
+        };
+
+        let ((from, to), mut outcome) = (VersionKey::range(prefix, &[], None), Ok(()));
+        read.scan(&from, &to, &mut |store_key, record| {
+            outcome = count(store_key, record);
+            if outcome.is_ok() {
+                ControlFlow::Continue(())
+            } else {
+                ControlFlow::Break(())
+            }
+        })?;
+        outcome.map(|()| found)
+    }
+}
+
+fn stored_keys(
+    read: &dyn Read,
+    prefix: ShardPrefix,
+    kind: RecordKind,
+) -> Result<BTreeSet<Vec<u8>>, Error> {
+    let ((from, to), mut keys) = (kind_range(kind, prefix), BTreeSet::new());
+    read.scan(&from, &to, &mut |store_key, _| {
+        keys.insert(store_key.to_vec());
+        ControlFlow::Continue(())
+    })?;
+    Ok(keys)
+}
