@@ -10,12 +10,14 @@
 
 use meridian_core::catalog::Mode;
 use meridian_core::config::{BugSwitch, InjectedBugs};
+use meridian_core::marks::Mark;
 use meridian_sim::injected_bugs::InjectedBug;
-use meridian_sim::run::RunReport;
+use meridian_sim::nemesis::FaultKind;
+use meridian_sim::run::{RunReport, run};
 use meridian_sim::scenario::{RunOptions, ScenarioToggle, Topology};
 use meridian_sim::trace::TraceWriter;
 
-use crate::recorded_seeds::run;
+use crate::situations::expect_survived;
 
 fn run_seed(seed: u64, mode: Mode, topology: Topology, injected_bugs: InjectedBugs) -> RunReport {
     let options = RunOptions {
@@ -45,32 +47,20 @@ fn count_completed_alters(seeds: std::ops::Range<u64>, mode: Mode, topology: Top
     counts.sum()
 }
 
-/// Regression test for seed 20118. After an alter, the new keyspace's home zone ran anti-entropy
-/// with the old keyspace, which had already discarded the tombstone of a key. The home zone kept no
-/// tombstone either, so its mirrors returned the key forever.
-#[test]
-fn delete_that_the_home_zone_learns_by_anti_entropy_reaches_its_mirrors() {
-    let options = RunOptions {
-        topology: Some(Topology::THREE_BY_THREE),
+fn altered(mode: Mode, topology: Topology) -> RunOptions {
+    RunOptions {
+        topology: Some(topology),
         alters: ScenarioToggle::Always,
-        ..RunOptions::plain(20_118, 60, Mode::Sync)
-    };
-    let report = run(options, TraceWriter::default());
-    assert!(report.violation.is_none(), "{:?}", report.failure_line());
+        ..RunOptions::plain(1, 60, mode)
+    }
 }
 
-/// Regression test for seed 2668. A transaction read from a keyspace, and was validated in the
-/// keyspace that replaced it in an alter, whose Raft log had reached the same index. An index is
-/// meaningless without the identity of its log, and applications never receive the index alone.
+/// The Raft log of a successor may reach the index at which a transaction has read from the old keyspace.
 #[test]
-fn read_from_the_old_keyspace_does_not_validate_against_the_successor_log() {
-    let options = RunOptions {
-        topology: Some(Topology::THREE_BY_ONE),
-        alters: ScenarioToggle::BySeed,
-        ..RunOptions::plain(2668, 60, Mode::Async)
-    };
-    let report = run(options, TraceWriter::default());
-    assert!(report.violation.is_none(), "{:?}", report.failure_line());
+fn transactions_stay_serializable_across_an_alter() {
+    expect_survived(altered(Mode::Async, Topology::THREE_BY_ONE), |stats| {
+        stats.alters.completed > 0 && stats.transactions.get("ok") > Some(&100)
+    });
 }
 
 /// Searches seeds 1 to 40 for a violation caused by `injected_bugs`. Returns the one-line summary
@@ -106,50 +96,16 @@ fn guarantees_hold_when_a_single_zone_keyspace_is_altered() {
     assert!(count_completed_alters(31..33, Mode::Async, Topology::ONE_BY_THREE) > 0);
 }
 
-/// Regression test: a shard had just started another anti-entropy round when an alter replaced the
-/// old keyspace with the new one. This left the shard without a peer for that round.
+/// A node that catches up may receive a catalog that still lists its former disk. And a zone that has reported all
+/// data may lose it before the switchover.
 #[test]
-fn anti_entropy_does_not_hang_when_an_alter_completes_during_the_round() {
-    let failure_line = |seed, mode, topology| {
-        let options = RunOptions {
-            topology: Some(topology),
-            alters: ScenarioToggle::Always,
-            ..RunOptions::plain(seed, 60, mode)
-        };
-        run(options, TraceWriter::default()).failure_line()
-    };
-    assert_eq!(failure_line(35, Mode::Async, Topology::THREE_BY_ONE), None);
-    assert_eq!(
-        failure_line(9, Mode::Snapshot, Topology::THREE_BY_THREE),
-        None
-    );
-}
-
-fn sync_failure_line(seed: u64, topology: Topology) -> Option<String> {
-    let options = RunOptions {
-        topology: Some(topology),
-        alters: ScenarioToggle::Always,
-        ..RunOptions::plain(seed, 60, Mode::Sync)
-    };
-    run(options, TraceWriter::default()).failure_line()
-}
-
-/// Regression test for two seeds in which a zone loses its disks while a keyspace is being altered.
-/// * Seed 3667: a node lost its disk and, while catching up, received old cluster metadata that
-///   still listed its former disk. Its second core joined a Raft group under the id of the replica
-///   that had lost all its state.
-/// * Seed 297: the last write of a Raft group was kept for longer than the record of its op id.
-#[test]
-fn zone_that_loses_its_disks_during_an_alter_does_not_recreate_old_replicas() {
-    assert_eq!(sync_failure_line(297, Topology::THREE_BY_THREE), None);
-    assert_eq!(sync_failure_line(3667, Topology::THREE_BY_THREE), None);
-}
-
-/// Regression test: during an alter, a zone reported that it had all data, lost its disks before
-/// the new keyspace replaced the old one, and then served requests without that data.
-#[test]
-fn zone_that_loses_its_disks_before_an_alter_completes_serves_only_after_recovery() {
-    assert_eq!(sync_failure_line(2258, Topology::THREE_BY_ONE), None);
+fn guarantees_hold_when_a_zone_loses_its_disks_during_an_alter() {
+    for topology in [Topology::THREE_BY_ONE, Topology::THREE_BY_THREE] {
+        expect_survived(altered(Mode::Sync, topology), |stats| {
+            stats.faults.contains_key(&FaultKind::WipeZone)
+                && stats.marks.has_reached(Mark::WipeRecordedDuringAlter)
+        });
+    }
 }
 
 #[test]

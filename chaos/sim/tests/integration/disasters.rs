@@ -1,10 +1,13 @@
 //! Simulator tests for the recovery from the loss of most zones, and for two zones with a witness.
 
 use meridian_core::catalog::Mode;
+use meridian_core::marks::Mark;
 use meridian_sim::injected_bugs::InjectedBug;
 use meridian_sim::run::{RunReport, run, run_scenario};
 use meridian_sim::scenario::{RunOptions, Scenario, ScenarioKind, ScenarioToggle, Topology};
 use meridian_sim::trace::TraceWriter;
+
+use crate::situations::{expect_mark_survived, expect_survived};
 
 fn run_seed(
     kind: ScenarioKind,
@@ -125,21 +128,27 @@ fn session_from_the_history_of_the_lost_zones_is_rejected() {
     );
 }
 
-/// In this seed, a write is acknowledged only after the witness has skipped it.
-#[test]
-fn receipt_names_the_witness_only_if_it_stores_the_write() {
-    assert_eq!(
-        run_seed(ScenarioKind::Witness, 26, None, None).failure_line(),
-        None
-    );
+fn with_witness() -> RunOptions {
+    RunOptions {
+        kind: ScenarioKind::Witness,
+        ..RunOptions::plain(1, 30, Mode::Sync)
+    }
 }
 
-/// In this seed, both data replicas have damaged values, and only one has found them.
+/// A write may be acknowledged only after the witness has skipped it. Its receipt must then not name the witness.
+#[test]
+fn receipts_are_true_when_the_witness_skips_entries() {
+    expect_mark_survived(with_witness(), Mark::WitnessSkippedEntries);
+}
+
 #[test]
 fn one_of_two_data_replicas_is_repaired_instead_of_discarded() {
-    let report = run_seed(ScenarioKind::Witness, 63, None, None);
-    assert_eq!(report.failure_line(), None);
-    assert!(report.stats.values_repaired > 0);
+    let options = RunOptions {
+        corruption: ScenarioToggle::Always,
+        deaths: ScenarioToggle::Always,
+        ..with_witness()
+    };
+    expect_survived(options, |stats| stats.values_repaired > 0);
 }
 
 #[test]

@@ -7,9 +7,12 @@
 use std::ops::Range;
 
 use meridian_core::config::{BugSwitch, InjectedBugs};
+use meridian_core::marks::Mark;
 use meridian_sim::run::{RunReport, run};
 use meridian_sim::scenario::{RunOptions, Scenario, Topology};
 use meridian_sim::trace::TraceWriter;
+
+use crate::situations::expect_survived;
 
 /// Simulated seconds of load when searching for a transaction bug. Most of these bugs appear only
 /// if a node crashes at the right stage of a transaction.
@@ -111,27 +114,15 @@ fn guarantees_hold_under_faults_in_a_single_zone() {
     assert_guarantees_hold(306..309, Topology::ONE_BY_THREE);
 }
 
-/// Checks that the following is not reported as a violation. A tombstone is garbage-collected in
-/// all zones. The causal context of a later write then covers the versions that the delete had
-/// replaced, because their dots are folded into its version vector.
+/// After a tombstone has been dropped in all zones, the context of a later write may cover the versions that the
+/// delete had replaced, or may be smaller than theirs. The checkers must accept both.
 #[test]
-fn context_that_covers_a_collected_tombstone_is_not_a_violation() {
-    let report = run_seed(4832, 60, Topology::THREE_BY_THREE, InjectedBugs::default());
-    assert_eq!(report.failure_line(), None);
-}
-
-/// Checks that the following is not reported as a stale read. After a tombstone is
-/// garbage-collected in all zones, a bounded-staleness read returns a version that was written
-/// after the delete but has a smaller causal context.
-#[test]
-fn version_written_after_a_collected_tombstone_is_not_stale() {
-    let report = run_seed(
-        20_524,
-        60,
-        Topology::THREE_BY_THREE,
-        InjectedBugs::default(),
-    );
-    assert_eq!(report.failure_line(), None);
+fn writes_and_bounded_reads_after_a_dropped_tombstone_are_no_violation() {
+    let options = options(1, 60, Topology::THREE_BY_THREE, InjectedBugs::default());
+    expect_survived(options, |stats| {
+        let bounded_reads = stats.levels.get("bounded").map_or(0, |(served, _)| *served);
+        stats.marks.reached.get(&Mark::TombstonesDropped) > Some(&20) && bounded_reads > 0
+    });
 }
 
 #[test]

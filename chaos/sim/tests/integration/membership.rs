@@ -13,13 +13,11 @@ use meridian_core::config::{BugSwitch, InjectedBugs};
 use meridian_core::ids::{KeyspaceId, ShardId};
 use meridian_core::scripted::Envelope;
 use meridian_sim::nemesis::FaultKind;
-use meridian_sim::run::RunReport;
+use meridian_sim::run::{RunReport, run};
 use meridian_sim::scenario::{RunOptions, ScenarioToggle, Topology};
 use meridian_sim::trace::TraceWriter;
 use meridian_sim::wan::requests::put;
 use meridian_sim::wan_cluster::WanCluster;
-
-use crate::recorded_seeds::run;
 
 /// Maximum number of seeds to try until an injected bug is detected.
 const SEEDS_MAX: usize = 60;

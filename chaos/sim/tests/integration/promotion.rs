@@ -8,11 +8,9 @@
 
 use meridian_core::catalog::Mode;
 use meridian_core::config::{BugSwitch, InjectedBugs};
-use meridian_sim::run::RunReport;
+use meridian_sim::run::{RunReport, run};
 use meridian_sim::scenario::{RunOptions, ScenarioToggle};
 use meridian_sim::trace::TraceWriter;
-
-use crate::recorded_seeds::run;
 
 /// Maximum number of seeds to try until an injected bug is detected.
 const SEEDS_MAX: u64 = 40;

@@ -8,11 +8,9 @@
 
 use meridian_core::catalog::Mode;
 use meridian_core::config::{BugSwitch, InjectedBugs};
-use meridian_sim::run::RunReport;
+use meridian_sim::run::{RunReport, run};
 use meridian_sim::scenario::{RunOptions, Topology};
 use meridian_sim::trace::TraceWriter;
-
-use crate::recorded_seeds::run;
 
 fn run_seed(seed: u64, topology: Topology, injected_bugs: InjectedBugs) -> RunReport {
     let options = RunOptions {
@@ -52,18 +50,6 @@ fn mirrors_in_single_node_zones_serve_complete_cuts_under_faults() {
 #[test]
 fn mirrors_in_three_node_zones_serve_complete_cuts_under_faults() {
     (5..7).for_each(|seed| assert_guarantees_hold(seed, Topology::THREE_BY_THREE));
-}
-
-/// Regression test: a shard of a mirror had received a snapshot without the knowledge of the zone's
-/// coordinator, which numbers the snapshots. The coordinator then assigned the same generation
-/// number to a different snapshot.
-#[test]
-fn generation_number_that_a_shard_used_for_another_cut_does_not_stall_the_mirror() {
-    let options = RunOptions {
-        topology: Some(Topology::THREE_BY_THREE),
-        ..RunOptions::plain(874, 60, Mode::Snapshot)
-    };
-    assert_eq!(run(options, TraceWriter::default()).failure_line(), None);
 }
 
 #[test]

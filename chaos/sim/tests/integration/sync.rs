@@ -9,31 +9,23 @@
 
 use meridian_core::catalog::Mode;
 use meridian_core::config::{BugSwitch, InjectedBugs};
+use meridian_core::marks::Mark;
 use meridian_sim::nemesis::FaultKind;
-use meridian_sim::run::RunReport;
+use meridian_sim::run::{RunReport, run};
 use meridian_sim::scenario::{RunOptions, Topology};
 use meridian_sim::trace::TraceWriter;
 
-use crate::recorded_seeds::run;
+use crate::situations::{expect_mark_survived, expect_survived};
 
 /// The default duration of the load, in simulated seconds.
 const SECONDS: u64 = 20;
 
 fn run_seed(seed: u64, topology: Topology, injected_bugs: InjectedBugs) -> RunReport {
-    run_seed_for(seed, SECONDS, topology, injected_bugs)
-}
-
-fn run_seed_for(
-    seed: u64,
-    seconds: u64,
-    topology: Topology,
-    injected_bugs: InjectedBugs,
-) -> RunReport {
     run(
         RunOptions {
             topology: Some(topology),
             injected_bugs,
-            ..RunOptions::plain(seed, seconds, Mode::Sync)
+            ..RunOptions::plain(seed, SECONDS, Mode::Sync)
         },
         TraceWriter::default(),
     )
@@ -76,33 +68,33 @@ fn loss_of_all_disks_in_one_zone_loses_no_acknowledged_write() {
     assert_eq!(reports.len(), 2, "a zone is wiped in two of the seeds");
 }
 
-/// Regression test: a replica installed a Raft snapshot, but its response was lost. The leader then
-/// offered snapshots forever.
+fn options(topology: Topology) -> RunOptions {
+    RunOptions {
+        topology: Some(topology),
+        ..RunOptions::plain(1, 60, Mode::Sync)
+    }
+}
+
+/// A leader that has missed the response to a Raft snapshot offers it again.
 #[test]
 fn repeated_raft_snapshot_offer_gets_a_response() {
-    let report = run_seed_for(1638, 60, Topology::THREE_BY_THREE, InjectedBugs::default());
-    assert_eq!(report.failure_line(), None);
+    expect_mark_survived(options(Topology::THREE_BY_THREE), Mark::SnapshotObsolete);
 }
 
-/// Regression test: a disk write of Raft log entries failed with an unknown outcome. After the
-/// restart, the entries turned out to be in the log, and were acknowledged.
+/// The entries of a failed write may be in the log after the restart, and are then acknowledged.
 #[test]
-fn log_entries_left_by_a_failed_disk_write_count_as_durable() {
-    let report = run_seed_for(26, 60, Topology::THREE_BY_ONE, InjectedBugs::default());
-    assert_eq!(report.failure_line(), None);
+fn guarantees_hold_when_a_disk_write_fails_with_an_unknown_outcome() {
+    expect_survived(options(Topology::THREE_BY_ONE), |stats| {
+        stats.faults.get(&FaultKind::DiskError) > Some(&1)
+    });
 }
 
-/// Regression test: a node that had lost its disk rejoined its group while no Raft snapshot could
-/// reach it. It then reported that it had no version of a key.
+/// Until its first Raft snapshot, such a replica would report every key as absent.
 #[test]
-fn replica_is_not_queried_before_its_first_raft_snapshot() {
-    let report = run_seed_for(
-        40_668,
-        60,
-        Topology::THREE_BY_THREE,
-        InjectedBugs::default(),
-    );
-    assert_eq!(report.failure_line(), None);
+fn guarantees_hold_while_a_wiped_replica_awaits_its_raft_snapshot() {
+    expect_survived(options(Topology::THREE_BY_THREE), |stats| {
+        stats.marks.has_reached(Mark::WipeRecorded) && stats.snapshots > 0
+    });
 }
 
 #[test]

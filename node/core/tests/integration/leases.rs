@@ -282,6 +282,20 @@ fn retry_of_an_acquisition_that_is_being_granted_receives_the_lease() {
 }
 
 #[test]
+fn retried_acquisition_is_not_granted_a_lease_that_ends_in_the_same_turn() {
+    let mut world = LeaseCluster::new();
+    let [first] = world.send_together([waiting(1, 1)]);
+    let lease = world.expect_granted(first);
+
+    // The first request is in flight while the other two are queued, so those share a log entry.
+    let requests = [waiting(1, 2), waiting(1, 3), ending(lease.clone())];
+    let [_, retry, ended] = world.send_together(requests);
+
+    assert_eq!(world.take_response(ended), Some(Ok(Response::LeaseEnded)));
+    assert!(world.expect_granted(retry).token > lease.token);
+}
+
+#[test]
 fn waiter_that_times_out_is_rejected_without_effect() {
     let mut world = LeaseCluster::new();
     let lease = world.acquire_now("a", 1);
