@@ -172,15 +172,18 @@ pair: ## Compare CPU time, bytes written and rate with another revision (BASE=RE
 
 swarm: ## Simulate a range of seeds (FROM=1 SEEDS=200 MODE=async ALTERS=by-seed SCENARIO=ordinary); use PROFILE=fast for thousands
 	@$(BUILD_CHAOS)
-	@"$(BIN_DIR)/kv-chaos" swarm --from $(FROM) --seeds $(SEEDS) --mode $(MODE) --alters $(ALTERS) --scenario $(SCENARIO)
+	@"$(BIN_DIR)/kv-chaos" swarm --from $(FROM) --seeds $(SEEDS) --mode $(MODE) --alters $(ALTERS) --scenario $(SCENARIO) $(if $(MARKS),--marks "$(MARKS)")
 
 swarm-long: SEEDS = 1000
 swarm-long: FROM := $(shell date +%s)
+swarm-long: export MARKS = $(TARGET)/marks.txt
 swarm-long: ## Simulate new seeds of every mode and run the experiments (SEEDS=1000, 90 minutes or more on two cores); run it after changing the core
+	@rm -f "$$MARKS"
 	@for mode in async sync snapshot; do $(MAKE) swarm PROFILE=fast FROM=$(FROM) SEEDS=$(SEEDS) MODE=$$mode; done
 	@$(MAKE) swarm PROFILE=fast FROM=$$(($(FROM) + $(SEEDS))) SEEDS=$$(($(SEEDS) / 2)) ALTERS=always
 	@for scenario in witness disaster collections zone-loss; do $(MAKE) swarm PROFILE=fast FROM=$(FROM) SEEDS=$$(($(SEEDS) / 2)) SCENARIO=$$scenario || exit; done
 	@for mode in async sync snapshot; do $(MAKE) swarm PROFILE=fast FROM=$(FROM) SEEDS=$$(($(SEEDS) / 10)) MODE=$$mode SCENARIO=catch-up; done
+	@"$(TARGET)/fast/kv-chaos" marks "$$MARKS"
 	@$(MAKE) experiments SEEDS=3
 
 experiments: binaries ## Run the built-in experiments: all on the simulator (SEEDS=3), some on real processes
