@@ -75,6 +75,11 @@ impl WorkloadKeys {
         }
     }
 
+    /// Returns one of the keys that are written most often.
+    pub fn pick_hot(&self, rng: &mut SmallRng) -> Option<Bytes> {
+        rng.pick(&self.hot).cloned()
+    }
+
     /// Returns all keys.
     pub fn all(&self) -> impl Iterator<Item = &Bytes> {
         self.hot

@@ -10,9 +10,8 @@ use meridian_core::api::request::{DriverRequest, Response};
 use meridian_core::catalog::Catalog;
 use meridian_core::catalog::feature_level::VersionAnnouncement;
 use meridian_core::ids::RequestId;
-use meridian_core::{Error, Input, Outputs};
-
 use meridian_core::marks::MarkSet;
+use meridian_core::{Error, Input, Outputs};
 
 use crate::checkers::QuorumRecoveryChecker;
 use crate::cluster_clock::ClockMessage;
@@ -80,6 +79,8 @@ pub(super) struct Machines {
     pub(super) responses: BTreeMap<RequestId, Result<Response, Error>>,
     pub(super) checker: QuorumRecoveryChecker,
     pub(super) trace: TraceWriter,
+    /// The catalog that each node had at its last crash.
+    crash_catalogs: BTreeMap<usize, Arc<Catalog>>,
     pub(super) aim: Aim,
     /// The number of times that a node may still crash at a mark.
     pub(super) strikes_left: u32,
@@ -107,6 +108,7 @@ impl Machines {
             responses: BTreeMap::new(),
             checker,
             trace,
+            crash_catalogs: BTreeMap::new(),
             aim: Aim::new(streams, 0),
             strikes_left: 0,
         }
@@ -140,6 +142,19 @@ impl Machines {
     pub(super) fn crash_after(&mut self, delay_ns: u64, node: usize, down_ns: u64) {
         self.queue
             .after(delay_ns, MachineEvent::Crash { node, down_ns });
+    }
+
+    /// Returns the newest catalog of `nodes`, even if all of them are down for a moment.
+    pub(super) fn newest_catalog(&self, nodes: &[usize]) -> Arc<Catalog> {
+        let last = |node: &usize| {
+            self.catalog(*node)
+                .or_else(|| self.crash_catalogs.get(node).cloned())
+        };
+        let newest = nodes
+            .iter()
+            .filter_map(last)
+            .max_by_key(|catalog| catalog.revision);
+        newest.unwrap_or_default()
     }
 
     /// Stops `node` until `power_on` is called.
@@ -207,6 +222,8 @@ impl Machines {
 
     fn crash(&mut self, node: usize, down_ns: u64) {
         if let Some(machine) = self.nodes.get_mut(node).filter(|machine| machine.is_up()) {
+            self.crash_catalogs
+                .extend(machine.catalog().map(|catalog| (node, catalog)));
             machine.crash();
             self.queue.after(down_ns, MachineEvent::Start { node });
             self.note(format_args!("crash n{}", node + 1));

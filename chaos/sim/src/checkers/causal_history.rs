@@ -33,6 +33,7 @@ struct AppliedWrite {
     /// The keyspace that accepted the write from the client. It is the keyspace of the first Raft
     /// group that reported the write as applied.
     origin: KeyspaceId,
+    oldest_holder: KeyspaceId,
     /// The write's shard, and its index in the Raft log of the group that accepted it.
     log_position: (ShardId, u64),
 }
@@ -47,12 +48,14 @@ impl CausalHistory {
     /// Records an applied write, unless a Raft group has already reported it.
     pub(super) fn record_effect(&mut self, now: u64, effect: ObservedEffect) {
         let effects = self.keys.entry(effect.key).or_default();
-        effects.entry(effect.dot).or_insert(AppliedWrite {
+        let write = effects.entry(effect.dot).or_insert(AppliedWrite {
             op_id: effect.op_id,
             seen_ns: now,
             origin: effect.group.keyspace,
+            oldest_holder: effect.group.keyspace,
             log_position: (effect.group.shard, effect.index),
         });
+        write.oldest_holder = write.oldest_holder.min(effect.group.keyspace);
     }
 
     /// Returns whether the write to `key` with the id `dot` has been recorded.
@@ -153,6 +156,7 @@ impl CausalHistory {
                 call_ns: operation.call_ns,
                 seen_ns: effect.seen_ns,
                 origin: effect.origin,
+                oldest_holder: effect.oldest_holder,
                 log_position: effect.log_position,
                 acked_ns: receipt.and(operation.return_ns),
                 replaced: None,

@@ -33,6 +33,8 @@ pub(super) struct KeyWrite<'a> {
     pub(super) seen_ns: u64,
     /// The keyspace that accepted the write.
     pub(super) origin: KeyspaceId,
+    /// The oldest keyspace that applied the write. A replaced one receives its successor's writes until it is dropped.
+    pub(super) oldest_holder: KeyspaceId,
     /// The write's shard, and its index in that shard's Raft log in the keyspace that accepted it.
     pub(super) log_position: (ShardId, u64),
     /// When the client received an acknowledgment of this write, or `None` if it received none with
@@ -262,6 +264,7 @@ mod tests {
             call_ns: counter,
             seen_ns: counter,
             origin: KeyspaceId::DEFAULT,
+            oldest_holder: KeyspaceId::DEFAULT,
             log_position: (ShardId(0), counter),
             acked_ns: None,
             replaced: None,

@@ -55,7 +55,7 @@ fn inheritance(
         return WriteInheritance::Certain;
     };
     let copied_keyspace = |promotion: &PromotedKeyspace| Some(promotion.retained.as_ref()?.copy.0);
-    if copied_keyspace(promoted).is_some_and(|copied| copied < write.origin) {
+    if copied_keyspace(promoted).is_some_and(|copied| copied < write.oldest_holder) {
         return WriteInheritance::AfterCut;
     }
     // `mirrors::check_promoted` compares a promoted retained copy with its source, key by key.

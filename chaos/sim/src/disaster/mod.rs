@@ -344,15 +344,9 @@ impl<'a> Disaster<'a> {
         })
     }
 
-    /// Returns the newest catalog of a running survivor.
+    /// Returns the newest catalog of a survivor.
     fn newest_catalog(&self) -> Arc<Catalog> {
-        let catalogs = self
-            .survivors
-            .iter()
-            .filter_map(|node| self.machines.catalog(*node));
-        catalogs
-            .max_by_key(|catalog| catalog.revision)
-            .unwrap_or_default()
+        self.machines.newest_catalog(&self.survivors)
     }
 
     fn pick_survivor(&mut self) -> usize {

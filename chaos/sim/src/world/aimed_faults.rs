@@ -4,11 +4,14 @@
 //! Later faults tend to end a wait that would otherwise be endless, for example by restarting the node. Some
 //! runs therefore end their faults after a strike.
 
+use meridian_core::api::request::{Query, Read, ReadLevel, Request, ShardRequest};
+use meridian_core::ids::KeyspaceId;
 use meridian_core::marks::{Mark, MarkSet};
 use rand::rngs::SmallRng;
 
 use super::World;
 use super::event::Event;
+use super::request_ids::AIMED_READS;
 use crate::nemesis::aim::{Aim, Frequency};
 use crate::nemesis::{FaultAction, FaultKind};
 use crate::operator_plan::OperatorAction;
@@ -41,6 +44,8 @@ const END_DELAY_MS: std::ops::Range<u64> = 500..14_000;
 pub(super) struct AimedFaults {
     pub(super) aim: Aim,
     rng: SmallRng,
+    /// The number of aimed reads so far.
+    reads: u64,
     /// The node of the strike that has ended the faults.
     pub(super) last_victim: Option<usize>,
 }
@@ -50,6 +55,7 @@ impl AimedFaults {
         Self {
             aim: Aim::new(streams, scenario.faults.start_ns),
             rng: streams.stream("aimed-faults", 0),
+            reads: 0,
             last_victim: None,
         }
     }
@@ -62,6 +68,12 @@ impl World {
         let (now, reached) = (self.queue.now(), MarkSet::take_recent());
         if !self.scenario.faults.is_aimed || !self.has_new_faults() {
             return Vec::new();
+        }
+        if reached
+            .marks()
+            .any(|mark| Frequency::of(mark) != Frequency::Constant)
+        {
+            self.aim_read(node);
         }
         let Some(mark) = self.aimed.aim.strike(now, reached) else {
             return Vec::new();
@@ -97,6 +109,28 @@ impl World {
 
         let nodes = vec![(node, for_ns)];
         (FaultKind::Crash, FaultAction::Crash { nodes })
+    }
+
+    /// Sends `node` a read of its own replica, which meets the next step of the protocol (`world::reads`).
+    fn aim_read(&mut self, node: usize) {
+        let Some(key) = self.keys.pick_hot(&mut self.aimed.rng) else {
+            return;
+        };
+        let read = Read {
+            keyspace: KeyspaceId::DEFAULT,
+            level: ReadLevel::Eventual,
+            query: Query::Get { key },
+            session: None,
+        };
+
+        self.aimed.reads += 1;
+        let event = Event::Request {
+            node,
+            id: AIMED_READS << 32 | self.aimed.reads,
+            timeout_ns: SEC,
+            request: Box::new(Request::Shard(ShardRequest::Read(read))),
+        };
+        self.queue.after(0, event);
     }
 
     fn choose_victim(&mut self, node: usize) -> usize {

@@ -23,6 +23,8 @@ pub(super) const WATCHERS: u64 = 0xfff8;
 pub(super) const SETTINGS: u64 = 0xfff7;
 /// The sender of the nodes' requests for a rebuild.
 pub(super) const REBUILDS: u64 = 0xfff6;
+/// The sender of the reads that are aimed at marks. Their responses are ignored.
+pub(super) const AIMED_READS: u64 = 0xfff5;
 /// Sender id of the first transaction client.
 const FIRST_TXN_CLIENT: u64 = 0x4000;
 
@@ -51,6 +53,6 @@ pub(super) fn split_txn_id(id: u64) -> Option<(usize, u32)> {
     let sent = u32::try_from(id & 0xffff_ffff).unwrap_or(0);
     usize::try_from(index)
         .ok()
-        .filter(|_| id >> 32 < REBUILDS)
+        .filter(|_| id >> 32 < AIMED_READS)
         .map(|index| (index, sent))
 }

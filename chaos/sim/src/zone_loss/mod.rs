@@ -243,13 +243,7 @@ impl<'a> ZoneLoss<'a> {
     }
 
     fn newest_catalog(&self) -> Arc<Catalog> {
-        let catalogs = self
-            .survivors
-            .iter()
-            .filter_map(|node| self.machines.catalog(*node));
-        catalogs
-            .max_by_key(|catalog| catalog.revision)
-            .unwrap_or_default()
+        self.machines.newest_catalog(&self.survivors)
     }
 
     /// Sends `request` to survivors until the catalog shows that it `is_done`.
