@@ -236,9 +236,10 @@ pub enum Error {
     },
     /// The upgrade cannot be finished, because some nodes run an older release or are disconnected.
     /// The request had no effect.
-    #[error("all nodes must be upgraded and reachable, but these run an older release or are unreachable: {}", nodes.join(", "))]
+    #[error("{}", describe_nodes_behind(nodes))]
     NodesBehind {
-        /// The names of the nodes that run an older release or are disconnected.
+        /// The names of the nodes that run an older release or are disconnected. Empty if the upgrade only remains
+        /// to be finished.
         nodes: Vec<String>,
     },
     /// An update cannot be applied to the key's current value, for example because that is not a
@@ -286,6 +287,20 @@ pub enum Error {
 /// Formats a replica's staleness for an error message. Returns an empty string if it is unknown.
 fn format_staleness(behind_ms: Option<u64>) -> String {
     behind_ms.map_or_else(String::new, |ms| format!(" (up to {ms} ms behind)"))
+}
+
+/// The message for a request that needs a feature level which all nodes support, but which is not in effect.
+pub(crate) const UPGRADE_UNFINISHED: &str =
+    "this operation is not available until the cluster upgrade is finished: kv upgrade finish";
+
+fn describe_nodes_behind(nodes: &[String]) -> String {
+    if nodes.is_empty() {
+        return UPGRADE_UNFINISHED.to_owned();
+    }
+    let names = nodes.join(", ");
+    format!(
+        "all nodes must be upgraded and reachable, but these run an older release or are unreachable: {names}"
+    )
 }
 
 impl Error {

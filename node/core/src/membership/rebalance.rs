@@ -20,7 +20,7 @@ use crate::control::{
     spread_control_voters,
 };
 use crate::core::Core;
-use crate::error::Error;
+use crate::error::{Error, UPGRADE_UNFINISHED};
 use crate::ids::{GroupId, NodeId, ReplicaId};
 use crate::membership::Membership;
 use crate::membership::failure_detector::NodeAvailability;
@@ -108,15 +108,15 @@ impl Membership {
         if node.catalog.revision == 0 {
             return Err(Error::NotAdmitted);
         }
-        let upgrade_error = || {
-            Error::InvalidArgument {
-            message: "this operation is not available until the cluster upgrade is finished: kv upgrade finish"
-                .to_owned(),
-        }
+
+        // This node's catalog may be outdated, so an earlier attempt of a write may have been applied elsewhere.
+        let unfinished = if request.write_op_id().is_some() {
+            Error::NodesBehind { nodes: Vec::new() }
+        } else {
+            let message = UPGRADE_UNFINISHED.to_owned();
+            Error::InvalidArgument { message }
         };
-        Err(self
-            .level_raise_error(node, level)
-            .unwrap_or_else(upgrade_error))
+        Err(self.level_raise_error(node, level).unwrap_or(unfinished))
     }
 
     fn admit_requests_due(&mut self, node: &NodeContext) -> Vec<NodeRequest> {

@@ -54,3 +54,16 @@ fn injected_bug_reports_no_effect_for_an_applied_write() {
 
     assert_eq!(world.send_write(0, write), Err(Error::DiskFull));
 }
+
+/// A node may restart with a catalog from before the upgrade, and then receive the retry of an applied write.
+#[test]
+fn node_that_has_not_seen_the_end_of_an_upgrade_denies_no_earlier_attempt() {
+    let mut world = SimulatedZones::new(1);
+    crate::cores::announce_release(&mut world);
+
+    let write = world.build_write(0, "k", Content::Add(1));
+    let error = world.send_write(0, write).unwrap_err();
+
+    assert!(error.describes_only_attempt(), "{error:?}");
+    assert!(error.to_string().contains("kv upgrade finish"), "{error}");
+}
