@@ -80,9 +80,14 @@ impl Nemesis {
         (fault, pause)
     }
 
-    /// Returns a fault that hits `node`, or `None` if the run does not allow the kind that was drawn.
-    pub fn fault_at(&self, node: usize, rng: &mut SmallRng) -> Option<(FaultKind, FaultAction)> {
-        let kind = *rng.pick(&AIMED_KINDS)?;
+    /// Returns a fault of `kind`, or else of a random kind, that hits `node`. Returns `None` if the run does not allow it.
+    pub fn fault_at(
+        &self,
+        node: usize,
+        kind: Option<FaultKind>,
+        rng: &mut SmallRng,
+    ) -> Option<(FaultKind, FaultAction)> {
+        let kind = kind.or_else(|| rng.pick(&AIMED_KINDS).copied())?;
         // A scenario disables disk faults if its other faults rely on the disks.
         let is_allowed = self.profile.weight(kind) > 0
             || matches!(

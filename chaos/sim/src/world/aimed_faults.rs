@@ -4,6 +4,8 @@
 //! Later faults tend to end a wait that would otherwise be endless, for example by restarting the node. Some
 //! runs therefore end their faults after a strike.
 
+use std::collections::BTreeMap;
+
 use meridian_core::api::request::{Query, Read, ReadLevel, Request, ShardRequest};
 use meridian_core::ids::KeyspaceId;
 use meridian_core::marks::{Mark, MarkSet};
@@ -18,17 +20,20 @@ use crate::operator_plan::OperatorAction;
 use crate::rng::{MS, RandomDraws, RngStreams, SEC};
 use crate::scenario::Scenario;
 
-/// The fraction of strikes that also start an administrative operation.
-const OPERATION_SHARE: f64 = 0.45;
+/// The fractions of the strikes at rare and at other marks that also start an administrative operation.
+const OPERATION_SHARES: (f64, f64) = (0.55, 0.35);
 
 /// Of those, the fraction whose node is absent for the whole operation.
-const ABSENCE_SHARE: f64 = 0.6;
+const ABSENCE_SHARE: f64 = 0.65;
 
 /// The fraction of strikes that consist of two faults.
 const DOUBLE_FAULT_SHARE: f64 = 0.3;
 
-/// The fraction of strikes that hit another node of the zone, with which the first may be in the middle of an exchange.
-const NEIGHBOR_SHARE: f64 = 0.35;
+/// The fraction of strikes that hit the sender of the node's last message, which is in the middle of the exchange too.
+const PEER_SHARE: f64 = 0.35;
+
+/// The fraction of the strikes at rare marks that try to destroy a disk. A run can lose only one.
+const RARE_WIPE_SHARE: f64 = 0.3;
 
 /// The fraction of restarts after which the disk is slow for a while, as with cold caches.
 const COLD_START_SHARE: f64 = 0.5;
@@ -44,6 +49,8 @@ const END_DELAY_MS: std::ops::Range<u64> = 500..14_000;
 pub(super) struct AimedFaults {
     pub(super) aim: Aim,
     rng: SmallRng,
+    /// The sender of the last message that each node has received from its own zone.
+    pub(super) last_senders: BTreeMap<usize, usize>,
     /// The number of aimed reads so far.
     reads: u64,
     /// The node of the strike that has ended the faults.
@@ -55,6 +62,7 @@ impl AimedFaults {
         Self {
             aim: Aim::new(streams, scenario.faults.start_ns),
             rng: streams.stream("aimed-faults", 0),
+            last_senders: BTreeMap::new(),
             reads: 0,
             last_victim: None,
         }
@@ -83,32 +91,54 @@ impl World {
                 .record(now, format_args!("strike n{} at {mark:?}", node + 1));
         }
 
-        let has_operation = self.aimed.rng.chance(OPERATION_SHARE) && self.start_second_operation();
-        let victim = self.choose_victim(node);
+        let is_rare = Frequency::of(mark) == Frequency::Rare;
+        let share = if is_rare {
+            OPERATION_SHARES.0
+        } else {
+            OPERATION_SHARES.1
+        };
+        let has_operation = self.aimed.rng.chance(share) && self.start_second_operation();
+        if has_operation && self.aimed.rng.chance(ABSENCE_SHARE) {
+            self.consider_early_end(node, mark);
+            return self.draw_absence(node);
+        }
+
+        let peer = self.aimed.last_senders.get(&node).copied();
+        let victim = peer
+            .filter(|_| self.aimed.rng.chance(PEER_SHARE))
+            .unwrap_or(node);
         self.consider_early_end(victim, mark);
 
-        let count = 1 + usize::from(self.aimed.rng.chance(DOUBLE_FAULT_SHARE));
-        let faults = (0..count).filter_map(|_| self.nemesis.fault_at(victim, &mut self.aimed.rng));
-        let mut faults: Vec<_> = faults.collect();
-
-        if has_operation && self.aimed.rng.chance(ABSENCE_SHARE) {
-            faults = vec![self.draw_absence(victim)];
-        }
-        faults
+        let rng = &mut self.aimed.rng;
+        let first = (is_rare && rng.chance(RARE_WIPE_SHARE)).then_some(FaultKind::Wipe);
+        let count = 1 + usize::from(rng.chance(DOUBLE_FAULT_SHARE));
+        let kinds = [first, None].into_iter().take(count);
+        kinds
+            .filter_map(|kind| self.nemesis.fault_at(victim, kind, rng))
+            .collect()
     }
 
-    /// Returns a fault by which `node` misses a whole operation, and then continues what it was doing before.
-    fn draw_absence(&mut self, node: usize) -> (FaultKind, FaultAction) {
-        let for_ns = self.aimed.rng.between(2, 9) * SEC;
-        if self.scenario.faults.weight(FaultKind::StallDisk) > 0 && self.aimed.rng.chance(0.7) {
-            return (
-                FaultKind::StallDisk,
-                FaultAction::StallDisk { node, for_ns },
-            );
+    /// Returns the faults by which `node` misses a whole operation, and then slowly continues what it was doing before.
+    fn draw_absence(&mut self, node: usize) -> Vec<(FaultKind, FaultAction)> {
+        let (faults, rng) = (&self.scenario.faults, &mut self.aimed.rng);
+        let for_ns = rng.between(3, 12) * SEC;
+        if faults.weight(FaultKind::StallDisk) == 0 || rng.chance(0.3) {
+            let nodes = vec![(node, for_ns)];
+            return vec![(FaultKind::Crash, FaultAction::Crash { nodes })];
         }
 
-        let nodes = vec![(node, for_ns)];
-        (FaultKind::Crash, FaultAction::Crash { nodes })
+        let slow = FaultAction::SlowDisk {
+            node,
+            factor: rng.between(20, 100),
+            for_ns: for_ns + 2 * SEC,
+        };
+        vec![
+            (
+                FaultKind::StallDisk,
+                FaultAction::StallDisk { node, for_ns },
+            ),
+            (FaultKind::SlowDisk, slow),
+        ]
     }
 
     /// Sends `node` a read of its own replica, which meets the next step of the protocol (`world::reads`).
@@ -131,15 +161,6 @@ impl World {
             request: Box::new(Request::Shard(ShardRequest::Read(read))),
         };
         self.queue.after(0, event);
-    }
-
-    fn choose_victim(&mut self, node: usize) -> usize {
-        let mut neighbors = self.nodes_in(self.scenario.topology.zone_of(node));
-        neighbors.retain(|other| *other != node);
-
-        let rng = &mut self.aimed.rng;
-        let neighbor = rng.pick(&neighbors).filter(|_| rng.chance(NEIGHBOR_SHARE));
-        neighbor.copied().unwrap_or(node)
     }
 
     /// May slow down the disk of a node that is about to restart, so that messages overtake its recovery.

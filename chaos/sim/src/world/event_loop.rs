@@ -171,6 +171,9 @@ impl World {
         if self.is_peer_rejected(from, to) || self.is_repeated_after_restart(from, to, &message) {
             return Ok(());
         }
+        if self.scenario.topology.zone_of(from) == self.scenario.topology.zone_of(to) {
+            self.aimed.last_senders.insert(to, from);
+        }
         if let Some(machine) = self.nodes.get(to).filter(|machine| machine.is_up()) {
             let receiver_level = machine.feature_level();
             Link {
