@@ -11,7 +11,7 @@ use meridian_core::store::keys::{MirrorPointerKey, MirrorShardKey, ShardPrefix};
 use meridian_storage::Read as _;
 
 use super::World;
-use crate::node::node_index;
+use crate::node::{SimNode, node_index};
 use crate::violation::{CheckerResult, Violation};
 
 impl World {
@@ -33,16 +33,45 @@ impl World {
         before: &MirrorPlacement,
         after: &MirrorPlacement,
     ) -> CheckerResult {
-        // The zone serves the highest generation that any of its pointers names. The pointer of a
-        // node that is down stays behind while a standby coordinates.
-        let pointers = before.nodes.iter().filter_map(|node| {
+        let pointer = |node: &NodeId| {
             let (key, found) = self.read_record(*node, &MirrorPointerKey::encode(keyspace))?;
-            let pointer = MirrorPointerKey::decode_record(&key, &found);
-            Some(pointer.ok()?.generation)
-        });
-        let Some(current) = pointers.max() else {
+            Some(
+                MirrorPointerKey::decode_record(&key, &found)
+                    .ok()?
+                    .generation,
+            )
+        };
+        let is_up = |node: &&NodeId| {
+            self.nodes
+                .get(node_index(**node))
+                .is_some_and(SimNode::is_up)
+        };
+
+        // The zone serves the highest generation that a running node points to. A node that is down may have the only
+        // pointer to a later one, which counts only if that node has handed the mirror over.
+        let Some(served) = before.nodes.iter().filter(is_up).filter_map(pointer).max() else {
             return Ok(());
         };
+        let mut later = before
+            .nodes
+            .iter()
+            .filter_map(pointer)
+            .filter(|generation| *generation > served);
+        if later.any(|generation| {
+            self.check_generation((keyspace, zone), after, generation)
+                .is_ok()
+        }) {
+            return Ok(());
+        }
+        self.check_generation((keyspace, zone), after, served)
+    }
+
+    fn check_generation(
+        &self,
+        (keyspace, zone): (KeyspaceId, ZoneId),
+        after: &MirrorPlacement,
+        current: u64,
+    ) -> CheckerResult {
         for (shard, node) in (0..).map(ShardId).zip(&after.nodes) {
             let prefix = ShardPrefix { keyspace, shard };
             let record = self.read_record(*node, &MirrorShardKey::encode(prefix));
