@@ -44,6 +44,8 @@ struct CacheClient {
     pending: Option<u64>,
     /// The greatest wall-clock reading on any node at the moment when the pending request was sent.
     sent_ms: u64,
+    /// The keyspace to which the last request was routed.
+    keyspace: KeyspaceId,
     checker: CacheChecker,
 }
 
@@ -59,6 +61,7 @@ impl CacheClients {
             sent: 0,
             pending: None,
             sent_ms: 0,
+            keyspace: KeyspaceId::DEFAULT,
             checker: CacheChecker::default(),
         };
         Self {
@@ -152,6 +155,19 @@ impl World {
         let synced = self.nodes.iter().filter(|node| node.clock.is_certain());
         let times = synced.map(|node| node.clock.now(self.queue.now()).wall_ms);
         times.max().unwrap_or(0)
+    }
+
+    /// Records where request `id` is routed, if it is from a caching client. Reads on both sides of a forced promotion
+    /// are not ordered (protocol rule 25), so they are not compared.
+    pub(super) fn record_cache_target(&mut self, id: u64, keyspace: KeyspaceId) {
+        let lineage = self.observer.lineage();
+        let mut clients = self.caches.clients.iter_mut();
+        if let Some(cache) = clients.find(|cache| cache.pending == Some(id))
+            && lineage.era(std::mem::replace(&mut cache.keyspace, keyspace))
+                != lineage.era(keyspace)
+        {
+            cache.checker = CacheChecker::default();
+        }
     }
 
     /// Handles the result of a caching client's request; `None` means a timeout.

@@ -117,6 +117,7 @@ impl World {
         {
             return None;
         }
+        self.record_cache_target(id, keyspace.id);
         set_keyspace_id(&mut request, keyspace.id);
 
         let is_mirror =
