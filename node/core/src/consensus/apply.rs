@@ -70,7 +70,7 @@ impl Group {
             self.apply_entry(context, index, content, turn)?;
             self.rollback_detector.record_applied(&self.machine);
             if context.observe && !self.is_witness() {
-                let writes_hash = context.work.entry_hash();
+                let writes_hash = context.work.entry_hash() ^ self.members_hash();
                 context.out.observations.push(Observation::Applied {
                     group: self.id,
                     index,
@@ -79,6 +79,19 @@ impl Group {
             }
         }
         Ok(())
+    }
+
+    /// Returns a hash of the members, on which all replicas must agree after the same entry. A zone-local group has none,
+    /// because it can remove a lost voter without an entry.
+    fn members_hash(&self) -> u64 {
+        if !self.id.spans_zones() {
+            return 0;
+        }
+        let conf = self.log().conf();
+        let roles = (1..).zip([&conf.voters, &conf.voters_outgoing, &conf.learners]);
+        let members =
+            roles.flat_map(|(role, ids)| ids.iter().map(move |id| id.rotate_left(role * 8)));
+        members.fold(0, u64::wrapping_add)
     }
 
     /// Returns the decoded entry at `index`, or `None` if the log does not contain it.

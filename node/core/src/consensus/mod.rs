@@ -483,6 +483,9 @@ impl Group {
         self.record_retained_position(&message);
 
         let is_snapshot = message.get_msg_type() == MessageType::MsgSnapshot;
+        if is_snapshot {
+            self.keep_newer_members(&mut message);
+        }
         self.step_within_window(message);
         if is_snapshot {
             self.assign_commit_groups();

@@ -18,11 +18,12 @@
 //! A change is stored in the entry's `context` field in Meridian's own encoding, so that the
 //! protobuf parser of raft-rs never sees bytes from the network.
 //!
-//! Submodules: `barrier` determines when a change is irreversible, and `two_voter_recovery` handles
-//! the loss of one of two voters.
+//! Submodules: `barrier` determines when a change is irreversible, `snapshot_members` handles changes
+//! that a Raft snapshot covers, and `two_voter_recovery` handles the loss of one of two voters.
 
 pub(super) mod barrier;
 pub(super) mod member_change;
+mod snapshot_members;
 mod two_voter_recovery;
 
 use std::collections::BTreeSet;

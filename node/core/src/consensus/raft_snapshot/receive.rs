@@ -211,7 +211,11 @@ impl Group {
 
     /// Installs the next staged page, if any, and stores whether the state is then complete. If the
     /// page is damaged, the replica needs another snapshot.
-    fn install_staged_page(&mut self, work: &mut WriteWorkspace<'_>, out: &mut Outputs) {
+    pub(in crate::consensus) fn install_staged_page(
+        &mut self,
+        work: &mut WriteWorkspace<'_>,
+        out: &mut Outputs,
+    ) {
         let download = &mut self.download;
         if let Err(error) = download.staged.install_next(self.id, work) {
             out.report_read_error(&error);
@@ -220,6 +224,11 @@ impl Group {
         }
 
         if let Some(receiver) = download.receiver.as_mut().filter(|receiver| receiver.done) {
+            // The membership changes that the snapshot covers are never applied here, and a restart forgets the message.
+            if let Some(message) = &receiver.message {
+                let members = message.get_snapshot().get_metadata().get_conf_state();
+                self.raft.mut_store().set_conf(members.clone());
+            }
             receiver.written = download.staged.is_empty();
             if receiver.written {
                 download.staged.discard(self.id, work);
@@ -250,6 +259,7 @@ impl Group {
         if let Some(message) = receiver.message {
             ignore_raft_error(&self.raft.step(message));
         }
+        self.adopt_stored_members();
         self.assign_commit_groups();
         self.fast_path.reset_reads();
         self.machine.applied()

@@ -2,6 +2,7 @@
 
 mod access_preconditions;
 mod member_changes;
+mod snapshot_members;
 
 use meridian_causal::{Incarnation, ZoneId};
 use meridian_storage::{Durability, Engine, MemoryEngine};
