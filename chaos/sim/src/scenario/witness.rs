@@ -4,7 +4,6 @@ use meridian_core::catalog::OnZoneLoss;
 
 use super::Scenario;
 use crate::nemesis::FaultKind;
-use crate::node::zone_id;
 use crate::rng::{RandomDraws, RngStreams};
 
 /// The fraction of seeds in which an outage of a few seconds fills the witness's log.
@@ -20,7 +19,7 @@ pub(super) fn with_witness(mut scenario: Scenario) -> Scenario {
     scenario.policy.home = scenario
         .policy
         .home
-        .filter(|home| *home != zone_id(witness));
+        .filter(|home| usize::from(home.0) != witness + 1);
     if !rng.chance(SMALL_LOG_SHARE) {
         return scenario;
     }

@@ -9,6 +9,8 @@ pub struct LiveVersions {
     versions: Vec<(Dot, Option<u64>)>,
     /// The digest of all siblings with their values. `None` if a value was unreadable.
     digest: Option<[u8; 16]>,
+    /// For a map with a TTL, its expiry time and its digest afterwards. Fields that the TTL does not cover remain.
+    after_expiry: Option<(u64, [u8; 16])>,
 }
 
 impl LiveVersions {
@@ -27,7 +29,16 @@ impl LiveVersions {
         set.has_live().then(|| Self {
             versions: live.map(|one| (one.dot, one.expires_at_ms)).collect(),
             digest: None,
+            after_expiry: None,
         })
+    }
+
+    /// Adds what remains of the key at its expiry time `at_ms`.
+    pub(crate) fn with_remainder(self, key: &[u8], at_ms: u64, remainder: &SiblingSet) -> Self {
+        Self {
+            after_expiry: remainder.digest(key).map(|digest| (at_ms, digest)),
+            ..self
+        }
     }
 
     /// Whether the summary covers the values.
@@ -39,8 +50,14 @@ impl LiveVersions {
         self.versions.iter().map(|(dot, _)| *dot)
     }
 
-    /// Whether `read` lacks some of these versions, all of which are due at `now_ms`, and has no others.
+    /// Whether `read` lacks some of these versions or fields, all of which are due at `now_ms`, and has no others.
     pub fn expires_to(&self, read: Option<&Self>, now_ms: u64) -> bool {
+        let remainder = self.after_expiry.filter(|(at_ms, _)| *at_ms <= now_ms);
+        if remainder.is_some_and(|(_, digest)| read.is_some_and(|read| read.digest == Some(digest)))
+        {
+            return true;
+        }
+
         let read: Vec<Dot> = read.iter().flat_map(|read| read.dots()).collect();
         let remaining = self.versions.iter().filter(|(dot, expires_at_ms)| {
             read.contains(dot) || expires_at_ms.is_none_or(|at_ms| at_ms > now_ms)

@@ -6,6 +6,7 @@
 //! has been written.
 
 use bytes::Bytes;
+use meridian_causal::SiblingSet;
 use meridian_causal::{Dot, parent_key};
 use raft::eraftpb::{ConfChangeV2, EntryType};
 
@@ -271,6 +272,25 @@ fn observe_effects(group: GroupId, index: u64, effects: &[(Dot, Effect)], out: &
         }));
 }
 
+fn summarize(
+    mut reader: LogicalKeyReader<'_>,
+    key: &[u8],
+    set: &SiblingSet,
+) -> Result<Option<LiveVersions>, Error> {
+    let live = LiveVersions::new(key, set);
+    let maps = set
+        .siblings()
+        .iter()
+        .filter(|one| one.content.map().is_some());
+    let Some(at_ms) = maps.filter_map(|map| map.expires_at_ms).min() else {
+        return Ok(live);
+    };
+
+    reader.expire_at_ms = Some(at_ms);
+    let remainder = reader.load(key)?;
+    Ok(live.map(|live| live.with_remainder(key, at_ms, &remainder)))
+}
+
 /// Reports to the simulator's checkers the live versions of each key whose version record the log
 /// entry wrote.
 fn observe_stored(
@@ -293,7 +313,7 @@ fn observe_stored(
             Err(Error::Corruption { .. }) if work.has_read_damage() => {
                 LiveVersions::without_values(&reader.load_stamped_without_values(key, None)?.1)
             }
-            set => LiveVersions::new(key, &set?),
+            set => summarize(reader, key, &set?)?,
         };
         out.observations.push(Observation::Stored {
             group,
