@@ -25,6 +25,8 @@ marks! {
     // Transactions and views
     /// The coordinator has started an attempt, but has sent no prepare request yet.
     TxnBegan,
+    /// The coordinator has measured all parts of a transaction at a full quota.
+    TxnMeasured,
     /// A participant applies a prepare request.
     TxnPrepared,
     /// The coordinator has received a vote and waits for more.

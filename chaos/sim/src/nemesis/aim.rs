@@ -73,7 +73,8 @@ impl Frequency {
             | Mark::MirrorPage
             | Mark::MirrorSwitched
             | Mark::MirrorPointerCopied => Self::Constant,
-            Mark::SnapshotOffered
+            Mark::TxnMeasured
+            | Mark::SnapshotOffered
             | Mark::SnapshotErasing
             | Mark::SnapshotInstalled
             | Mark::WipeDetected

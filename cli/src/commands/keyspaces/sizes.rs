@@ -89,10 +89,13 @@ fn format_size(size: &wire::KeyspaceSize) -> String {
     let quota = size
         .max_bytes
         .map(|max| format!(" of {}", human_format::bytes(max)));
+    let hidden = (size.hidden_bytes > 0)
+        .then(|| format!(" (+{} hidden)", human_format::bytes(size.hidden_bytes)));
     format!(
-        "{bound}{}{}",
+        "{bound}{}{}{}",
         human_format::bytes(size.bytes),
-        quota.unwrap_or_default()
+        quota.unwrap_or_default(),
+        hidden.unwrap_or_default()
     )
 }
 
@@ -102,6 +105,7 @@ fn to_json(keyspace: &wire::Keyspace, size: Option<&wire::KeyspaceSize>) -> Valu
         let size = json!({
             "keys": size.keys,
             "bytes": size.bytes,
+            "hidden_bytes": size.hidden_bytes,
             "backlog_bytes": size.backlog_bytes,
             "tombstones": size.tombstones,
             "max_bytes": size.max_bytes,

@@ -10,6 +10,7 @@ use meridian_causal::{Incarnation, OpId, VersionVector, ZoneId};
 use serde::{Deserialize, Serialize};
 
 use crate::api::alter_handover::{HandoverPage, HandoverRequest};
+use crate::api::growth::PartGrowth;
 use crate::api::mirror::{
     Cut, MirrorBase, MirrorPage, MirrorReceiveOrder, MirrorZoneReport, ServedGeneration,
     ShardMirrorReport,
@@ -171,6 +172,16 @@ pub enum InternalRequest {
     },
     /// Reports to a new leader how much time the leases have left. It has no response.
     LeaseTimes(LeaseTimes),
+    /// Requests the effect that a part of a transaction would have on the size of a keyspace that is at its quota.
+    /// From feature level `VISIBLE_BYTES`.
+    MeasureGrowth {
+        /// The keyspace.
+        keyspace: KeyspaceId,
+        /// The shard.
+        shard: ShardId,
+        /// The shard's part.
+        part: TransactionPart,
+    },
 }
 
 /// The time that a shard's leases have left, according to its previous leader.
@@ -301,6 +312,8 @@ pub enum InternalResponse {
         /// The revision of the node's catalog, or `None` while the node is advancing the pointer.
         idle_revision: Option<u64>,
     },
+    /// The response to `MeasureGrowth`.
+    Growth(PartGrowth),
 }
 
 impl InternalRequest {
@@ -329,6 +342,9 @@ impl InternalRequest {
                 keyspace, shard, ..
             }
             | Self::MeasureStaleness { keyspace, shard }
+            | Self::MeasureGrowth {
+                keyspace, shard, ..
+            }
             | Self::AwaitZones {
                 keyspace, shard, ..
             }

@@ -147,6 +147,7 @@ fn internal_request_size(inner: &InternalRequest) -> usize {
         InternalRequest::Prepare(prepare) | InternalRequest::PrepareBranches(prepare, _) => {
             prepare.part.encoded_bytes() + OVERHEAD
         }
+        InternalRequest::MeasureGrowth { part, .. } => part.encoded_bytes() + OVERHEAD,
         InternalRequest::ViewConfirm { pins, .. } => pins.len() * 16 + OVERHEAD,
         InternalRequest::LeaseTimes(times) => times.remaining_ms.len() * size_of::<(u64, u64)>(),
         InternalRequest::Resolve { .. }
@@ -217,6 +218,7 @@ fn response_size(response: &Response) -> usize {
                 (received.len() + ages.len()) * 16 + OVERHEAD
             }
             InternalResponse::Resolved
+            | InternalResponse::Growth(_)
             | InternalResponse::Outcome(_)
             | InternalResponse::ViewPinned { .. }
             | InternalResponse::ViewConfirmed

@@ -10,6 +10,7 @@ pub mod core_routing;
 pub mod disk_speed;
 pub mod fast_path;
 pub mod field_selection;
+pub mod growth;
 pub mod inputs_outputs;
 pub mod internal_requests;
 pub mod key_count;

@@ -223,6 +223,12 @@ impl FeatureLevel {
     /// The fencing tokens of a restored keyspace exceed those of its original. Same level as `TTL_CHANGES`.
     pub const RESTORED_TOKENS: Self = Self::TTL_CHANGES;
 
+    /// Quotas count only visible data, and judge a transaction by its net effect. Same level as `TTL_CHANGES`.
+    pub const VISIBLE_BYTES: Self = Self::TTL_CHANGES;
+
+    /// Links test their path with padded frames. Same level as `TTL_CHANGES`.
+    pub const PADDED_LINKS: Self = Self::TTL_CHANGES;
+
     /// The newest level that this release supports.
     pub const NEWEST: Self = Self::TTL_CHANGES;
 

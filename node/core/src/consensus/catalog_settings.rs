@@ -7,6 +7,7 @@ use crate::catalog::feature_level::FeatureLevel;
 use crate::log::command::Op;
 use crate::node_context::NodeContext;
 use crate::shard::Shard;
+use crate::shard::records::live_bytes::has_uncounted;
 use crate::store::meta::ShardMeta;
 
 impl Group {
@@ -61,11 +62,8 @@ impl Group {
 
     /// Queues an entry that counts more of the records that predate the shard's size, if any are left.
     fn enqueue_size_count(&mut self) -> bool {
-        let is_uncounted = |meta: &ShardMeta| {
-            meta.feature_level >= FeatureLevel::LIVE_BYTES && !meta.live_bytes.is_complete
-        };
         let is_due =
-            self.shard().map(Shard::meta).is_some_and(is_uncounted) && self.has_applied_in_term();
+            self.shard().map(Shard::meta).is_some_and(has_uncounted) && self.has_applied_in_term();
         if is_due {
             self.enqueue(Op::CountLiveBytes);
         }

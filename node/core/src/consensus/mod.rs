@@ -543,6 +543,7 @@ impl Group {
                 conflicts: meta.conflicts,
                 written: meta.received.get(meta.incarnation),
                 live_bytes: meta.live_bytes.total,
+                hidden_bytes: meta.hidden_bytes(),
                 is_size_complete: meta.live_bytes.is_complete,
             }),
             rejections: RejectReasons::default(),

@@ -21,9 +21,12 @@ const WITH_DELETIONS: u8 = 10;
 const WITH_CONFLICTS: u8 = 11;
 const WITH_TIMES: u8 = 12;
 const WITH_LIVE_BYTES: u8 = 13;
+const WITH_VISIBLE_BYTES: u8 = 14;
 
 fn format_at(level: FeatureLevel) -> u8 {
-    if level >= FeatureLevel::LIVE_BYTES {
+    if level >= FeatureLevel::VISIBLE_BYTES {
+        WITH_VISIBLE_BYTES
+    } else if level >= FeatureLevel::LIVE_BYTES {
         WITH_LIVE_BYTES
     } else if level >= FeatureLevel::AGREED_TIME {
         WITH_TIMES
@@ -52,11 +55,13 @@ impl LeveledRecord for ShardMeta {
         body.put_since(WITH_TIMES, &self.lww_since_ms);
         body.put_since(WITH_TIMES, &self.ops_lost_before_ms);
         body.put_since(WITH_LIVE_BYTES, &self.live_bytes);
+        body.put_since(WITH_VISIBLE_BYTES, &self.visible_bytes);
+        body.put_since(WITH_VISIBLE_BYTES, &self.loser_bytes);
         body.finish()
     }
 
     fn from_record(record: &[u8]) -> Result<(RecordHeader, Self), RecordError> {
-        let (header, mut body) = BodyReader::new(record, OLDEST..=WITH_LIVE_BYTES)?;
+        let (header, mut body) = BodyReader::new(record, OLDEST..=WITH_VISIBLE_BYTES)?;
 
         let mut meta = Self::from(body.take::<ShardMetaBase<'_>>()?);
         meta.feature_level = body.take_since(WITH_LEVEL)?;
@@ -67,6 +72,8 @@ impl LeveledRecord for ShardMeta {
         meta.lww_since_ms = body.take_since(WITH_TIMES)?;
         meta.ops_lost_before_ms = body.take_since(WITH_TIMES)?;
         meta.live_bytes = body.take_since(WITH_LIVE_BYTES)?;
+        meta.visible_bytes = body.take_since(WITH_VISIBLE_BYTES)?;
+        meta.loser_bytes = body.take_since(WITH_VISIBLE_BYTES)?;
 
         body.finish()?;
         Ok((header, meta))

@@ -7,10 +7,13 @@
 
 use meridian_causal::OpId;
 
-use crate::api::internal_requests::{InternalRequest, LeaseTimes, MirrorFetch, PrepareRequest};
+use crate::api::alter_handover::HandoverRequest;
+use crate::api::internal_requests::{
+    InternalRequest, InternalResponse, LeaseTimes, MirrorFetch, PrepareRequest,
+};
 use crate::api::request::{ControlRequest, Request, Response};
 use crate::api::request_origin::{RequestOrigin, Requester};
-use crate::api::transaction::{TransactionId, TxnDecision};
+use crate::api::transaction::{TransactionId, TransactionPart, TxnDecision};
 use crate::consensus::Proposer;
 use crate::core::Core;
 use crate::error::Error;
@@ -22,6 +25,7 @@ use crate::log::command::Op;
 use crate::log::two_phase::{PrepareOp, ResolveOp};
 use crate::node_context::NodeContext;
 use crate::requests::alter_handover::serve_handover_page;
+use crate::requests::size_quota;
 use crate::requests::validate_write::admit_transaction;
 use crate::tracker::forward::ForwardedRequest;
 use crate::tracker::wait_reason::{InternalWait, WaitReason};
@@ -196,6 +200,7 @@ impl Core {
             | InternalRequest::Read { .. }
             | InternalRequest::Handover(_)
             | InternalRequest::LeaseTimes(_)
+            | InternalRequest::MeasureGrowth { .. }
             | InternalRequest::MirrorCut { .. } => return Some(inner),
         };
         self.tracker.respond(from.origin, result.map(Into::into));
@@ -207,6 +212,23 @@ impl Core {
         self.with_group(id, |replica, node, _| {
             let leases = &mut replica.leader_state.leases;
             leases.inherit_times(&replica.group, node.now, times);
+        });
+    }
+
+    fn serve_handover(&mut self, routed: &RoutedRequest, request: &HandoverRequest) {
+        self.with_group(routed.group, |replica, node, tracker| {
+            let page = serve_handover_page(&replica.group, node, tracker, request);
+            tracker.respond(routed.origin, page);
+        });
+    }
+
+    fn measure_growth(&mut self, routed: &RoutedRequest, part: &TransactionPart) {
+        self.with_group(routed.group, |replica, node, tracker| {
+            let growth = size_quota::measure(&replica.group, node, part);
+            tracker.respond(
+                routed.origin,
+                growth.map(|growth| InternalResponse::Growth(growth).into()),
+            );
         });
     }
 
@@ -230,13 +252,11 @@ impl Core {
             InternalRequest::Read { read, .. } => {
                 return self.read_at_leader(routed, *read);
             }
-            InternalRequest::Handover(request) => {
-                return self.with_group(group_id, |replica, node, tracker| {
-                    let page = serve_handover_page(&replica.group, node, tracker, &request);
-                    tracker.respond(routed.origin, page);
-                });
-            }
+            InternalRequest::Handover(request) => return self.serve_handover(routed, &request),
             InternalRequest::LeaseTimes(times) => return self.inherit_lease_times(group_id, times),
+            InternalRequest::MeasureGrowth { part, .. } => {
+                return self.measure_growth(routed, &part);
+            }
             InternalRequest::QueryOutcome { id, .. } => WaitReason::TxnInquiry(group_id, id),
             InternalRequest::AwaitZones { op_id, zones, .. } => {
                 WaitReason::ShardLevel(group_id, op_id, zones)
@@ -423,7 +443,8 @@ fn propose_prepare(
     otherwise_parts: Option<u16>,
 ) {
     let actions = prepare.part.then.iter().chain(&prepare.part.otherwise);
-    if let Err(error) = admit_transaction(proposer.group(), node, actions) {
+    let own = Some(&prepare.part).filter(|_| !size_quota::is_checked_by_coordinator(node));
+    if let Err(error) = admit_transaction(proposer.group(), node, actions, own) {
         return tracker.respond(routed.origin, Err(error));
     }
     let reason = WaitReason::Write(proposer.id(), prepare.op_id, 1);

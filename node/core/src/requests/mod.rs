@@ -11,6 +11,6 @@ mod internal;
 mod put_fast_path;
 pub(crate) mod respond;
 mod route;
-mod size_quota;
+pub(crate) mod size_quota;
 pub(crate) mod validate_write;
 pub(crate) mod zone_acks;

@@ -1,39 +1,139 @@
 //! Rejects the client writes that would add to a keyspace that has reached its size quota.
 //!
-//! The leader checks a write before it proposes it. Replication, repair, alters and restores take other
+//! The leader measures the net effect of a write or a transaction before it proposes it (`api::growth`). The
+//! coordinator of a transaction over several shards first adds up the effects of its parts. Replication, repair, alters and restores take other
 //! paths, so zones converge whatever the quota.
 
-use bytes::Bytes;
 use meridian_causal::{Content, Sibling, SiblingSet};
 
+use crate::api::growth::{Growth, PartGrowth};
+use crate::api::request::Write;
+use crate::api::transaction::{TransactionAction, TransactionPart};
 use crate::api::write::WriteIntent;
+use crate::catalog::feature_level::FeatureLevel;
+use crate::consensus::Group;
 use crate::error::Error;
 use crate::ids::GroupId;
 use crate::node_context::NodeContext;
 use crate::shard::records::versions;
 
-/// Checks one write. A key of another shard passes, because that shard checks its own part of a transaction.
-pub(super) fn check(
-    node: &NodeContext,
-    group: GroupId,
-    key: &Bytes,
-    content: &Content,
-    intent: &WriteIntent,
-) -> Result<(), Error> {
-    let Some(exceeded) = exceeded_quota(node, group) else {
-        return Ok(());
-    };
-    let is_own_key = node.sharding(group.keyspace).shard_of(key) == group.shard;
-    if !is_own_key || never_grows(content, intent) {
+pub(super) fn check_write(group: &Group, node: &NodeContext, write: &Write) -> Result<(), Error> {
+    if exceeded_quota(node, group.id).is_none() {
         return Ok(());
     }
 
-    let stored = versions::load_tolerant(&*node.engine, group.into(), key)?;
-    if fits_in_place(&stored, content, intent) {
-        Ok(())
-    } else {
-        Err(exceeded)
+    let action = TransactionAction::Write {
+        key: write.key.clone(),
+        content: write.content.clone(),
+        intent: write.intent.clone(),
+        expires_at_ms: write.expires_at_ms,
+    };
+    let part = TransactionPart {
+        then: vec![action],
+        ..TransactionPart::default()
+    };
+    check_part(group, node, &part)
+}
+
+/// Checks one shard's part of a transaction as if there were no other.
+pub(crate) fn check_part(
+    group: &Group,
+    node: &NodeContext,
+    part: &TransactionPart,
+) -> Result<(), Error> {
+    if exceeded_quota(node, group.id).is_none()
+        || (is_exempt(node, group.id, &part.then)? && is_exempt(node, group.id, &part.otherwise)?)
+    {
+        return Ok(());
     }
+    judge(
+        node,
+        group.id,
+        measure(group, node, part)?,
+        part.otherwise.is_empty(),
+    )
+}
+
+/// Returns whether the coordinator of a transaction over several shards checks it as a whole. Otherwise each shard
+/// checks its own part.
+pub(crate) fn is_checked_by_coordinator(node: &NodeContext) -> bool {
+    node.catalog.level >= FeatureLevel::VISIBLE_BYTES
+}
+
+/// Returns whether the coordinator must measure the `parts` of a transaction before it prepares them.
+pub(crate) fn needs_measuring<'a>(
+    node: &NodeContext,
+    anchor: GroupId,
+    parts: impl Iterator<Item = &'a TransactionPart>,
+) -> bool {
+    let mut actions = parts.flat_map(|part| part.then.iter().chain(&part.otherwise));
+    is_checked_by_coordinator(node)
+        && exceeded_quota(node, anchor).is_some()
+        && !actions.all(never_grows)
+}
+
+/// Returns the effect that `part` would have on the state that the group has applied.
+pub(crate) fn measure(
+    group: &Group,
+    node: &NodeContext,
+    part: &TransactionPart,
+) -> Result<PartGrowth, Error> {
+    let shard = group.shard().ok_or(Error::NotLeader { leader: None })?;
+    let mut growth = shard.measure_part(&*node.engine, part, node.agreed_time_ms())?;
+
+    for (measured, branch) in growth
+        .branches
+        .iter_mut()
+        .zip([&part.then, &part.otherwise])
+    {
+        if measured.is_none_or(Growth::adds_data) && is_exempt(node, group.id, branch)? {
+            *measured = Some(Growth::default());
+        }
+    }
+    Ok(growth)
+}
+
+/// Rejects a transaction with this `growth` if it adds data. `must_hold` is set if it has no `otherwise` branch.
+pub(crate) fn judge(
+    node: &NodeContext,
+    group: GroupId,
+    growth: PartGrowth,
+    must_hold: bool,
+) -> Result<(), Error> {
+    let Some(exceeded) = exceeded_quota(node, group).filter(|_| growth.may_add_data()) else {
+        return Ok(());
+    };
+    if growth.holds || !must_hold {
+        return Err(exceeded);
+    }
+
+    // A move seems to add data if another client has taken its source. Its next attempt reads again.
+    Err(Error::Conflict {
+        what: "a key or range that the transaction read or compared has changed".to_owned(),
+    })
+}
+
+/// Returns whether every write of `branch` is admitted without being measured.
+fn is_exempt(
+    node: &NodeContext,
+    group: GroupId,
+    branch: &[TransactionAction],
+) -> Result<bool, Error> {
+    for action in branch.iter().filter(|action| !never_grows(action)) {
+        if let TransactionAction::Write {
+            key,
+            content,
+            intent,
+            ..
+        } = action
+        {
+            let stored = versions::load_tolerant(&*node.engine, group.into(), key)?;
+            if !fits_in_place(&stored, content, intent) {
+                return Ok(false);
+            }
+        }
+    }
+    Ok(true)
 }
 
 fn exceeded_quota(node: &NodeContext, group: GroupId) -> Option<Error> {
@@ -51,7 +151,13 @@ fn exceeded_quota(node: &NodeContext, group: GroupId) -> Option<Error> {
     })
 }
 
-fn never_grows(content: &Content, intent: &WriteIntent) -> bool {
+fn never_grows(action: &TransactionAction) -> bool {
+    let TransactionAction::Write {
+        content, intent, ..
+    } = action
+    else {
+        return true;
+    };
     let is_shorter_swap = matches!((content, intent), (Content::Value(new), WriteIntent::IfValue(old)) if new.len() <= old.len());
     let only_sets_ttl = *content == Content::SetExpiry
         || content

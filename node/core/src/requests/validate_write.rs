@@ -8,7 +8,7 @@ use crate::api::lease::LeaseRef;
 use crate::api::map_validation::{check_fields, check_unreserved};
 use crate::api::node_condition::needs_disk_space;
 use crate::api::request::Write;
-use crate::api::transaction::TransactionAction;
+use crate::api::transaction::{TransactionAction, TransactionPart};
 use crate::api::write::WriteIntent;
 use crate::catalog::Mode;
 use crate::consensus::access_preconditions::AccessKind;
@@ -101,31 +101,23 @@ fn check_accepted(group: &Group, node: &NodeContext, write: &Write) -> Result<()
         checked => checked,
     }?;
 
-    size_quota::check(node, group.id, &write.key, &write.content, &write.intent)
+    size_quota::check_write(group, node, write)
 }
 
-/// Checks that the group accepts a transaction, or one part of it.
+/// Checks that the group accepts a transaction with these `actions`. `own` is the group's part, unless a
+/// coordinator checks the quota.
 pub(crate) fn admit_transaction<'a>(
     group: &Group,
     node: &NodeContext,
-    mut actions: impl Iterator<Item = &'a TransactionAction> + Clone,
+    actions: impl Iterator<Item = &'a TransactionAction> + Clone,
+    own: Option<&TransactionPart>,
 ) -> Result<(), Error> {
     let access = AccessKind::Write {
-        needs_space: needs_disk_space(actions.clone()),
+        needs_space: needs_disk_space(actions),
         depends_on_prior_state: true,
     };
-    let check_quota = |action: &TransactionAction| match action {
-        TransactionAction::Get { .. } => Ok(()),
-        TransactionAction::Write {
-            key,
-            content,
-            intent,
-            ..
-        } => size_quota::check(node, group.id, key, content, intent),
-    };
-
     group.check_preconditions(node, access)?;
-    actions.try_for_each(check_quota)
+    own.map_or(Ok(()), |part| size_quota::check_part(group, node, part))
 }
 
 impl NodeContext {

@@ -5,6 +5,7 @@ use std::ops::ControlFlow;
 
 use meridian_storage::Read;
 
+use super::records::live_bytes::RecordBytes;
 use super::records::versions::IndexContribution;
 use super::{Shard, ShardLocks};
 use crate::error::Error;
@@ -16,7 +17,7 @@ use crate::store::keys::{
 #[derive(Debug, Default)]
 struct Recount {
     keys: usize,
-    live_bytes: usize,
+    bytes: RecordBytes,
     conflicts: BTreeSet<Vec<u8>>,
     tombstones: BTreeSet<Vec<u8>>,
     expiries: BTreeSet<Vec<u8>>,
@@ -37,7 +38,13 @@ impl Shard {
             ("keys", meta.keys, found.keys),
             ("conflicts", meta.conflicts, found.conflicts.len()),
             ("tombstones", meta.tombstones, found.tombstones.len()),
-            ("live bytes", meta.live_bytes.total, found.live_bytes),
+            ("live bytes", meta.live_bytes.total, found.bytes.live),
+            (
+                "visible bytes",
+                meta.visible_bytes.total,
+                found.bytes.visible,
+            ),
+            ("loser bytes", meta.loser_bytes, found.bytes.losers),
         ];
         if let Some((name, counted, found)) = totals
             .iter()
@@ -83,7 +90,11 @@ impl Shard {
                 IndexContribution::new(name, &set, VersionKey::subkey_summary(store_key, record)?);
 
             found.keys += usize::from(part.is_live);
-            found.live_bytes += part.live_bytes * usize::from(self.meta.live_bytes.includes(name));
+            found.bytes.live += part.bytes.live * usize::from(self.meta.live_bytes.includes(name));
+            if self.meta.visible_bytes.includes(name) {
+                found.bytes.visible += part.bytes.visible;
+                found.bytes.losers += part.bytes.losers;
+            }
             found
                 .conflicts
                 .extend(part.is_conflict.then(|| ConflictKey::encode(prefix, name)));

@@ -113,6 +113,10 @@ pub struct ShardMeta {
     pub ops_lost_before_ms: u64,
     /// The size of the live data. Stored from feature level 12 on.
     pub live_bytes: LiveBytes,
+    /// The part of it that reads return if siblings are kept. Stored from feature level 13 on.
+    pub visible_bytes: LiveBytes,
+    /// The part of `visible_bytes` that last-writer-wins hides. Stored from feature level 13 on.
+    pub loser_bytes: u64,
 }
 
 /// The size of a shard's live keys and values (`shard::records::live_bytes`).
@@ -195,6 +199,17 @@ pub struct AntiEntropyState {
 }
 
 impl ShardMeta {
+    /// Returns the size of the live data that no read returns, or 0 until it has been counted.
+    pub fn hidden_bytes(&self) -> u64 {
+        if !self.visible_bytes.is_complete {
+            return 0;
+        }
+
+        let losers = self.loser_bytes * u64::from(self.conflict_policy.is_lww());
+        let visible = self.visible_bytes.total.saturating_sub(losers);
+        self.live_bytes.total.saturating_sub(visible)
+    }
+
     /// Returns the metadata of an empty shard.
     pub fn new(incarnation: Incarnation) -> Self {
         Self {
@@ -231,6 +246,8 @@ impl ShardMeta {
             lww_since_ms: 0,
             ops_lost_before_ms: 0,
             live_bytes: LiveBytes::default(),
+            visible_bytes: LiveBytes::default(),
+            loser_bytes: 0,
         }
     }
 

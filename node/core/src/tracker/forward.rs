@@ -119,7 +119,19 @@ impl RequestTracker {
         request: Request,
         waiter: Waiter,
     ) {
-        let deadline_ms = waiter.deadline_ns.saturating_sub(node.now.mono_ns) / MS;
+        let mut deadline_ms = waiter.deadline_ns.saturating_sub(node.now.mono_ns) / MS;
+        if let Request::Shard(ShardRequest::LeaseAcquire(acquire)) = &request
+            && acquire.wait
+            && node
+                .catalog
+                .nodes
+                .get(&to)
+                .is_some_and(|leader| leader.zone != node.zone())
+        {
+            // The leader uses all the time that it gets, and its response must still arrive here.
+            deadline_ms -= node.round_trip_ms(acquire.keyspace).min(deadline_ms / 2);
+        }
+
         self.report_wait(waiter.origin, RequestWait::Forwarded(to));
         if let Some(id) = self.register_waiter(waiter) {
             self.push_request(to, id, deadline_ms, request);

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use az::SaturatingAs;
 
+use crate::api::growth::PartGrowth;
 use crate::api::internal_requests::{InternalRequest, PrepareRequest};
 use crate::api::request_origin::RequestOrigin;
 use crate::api::stored_reads::ParticipantReads;
@@ -26,6 +27,8 @@ pub(crate) struct CoordinatedAttempt {
     pub(super) parts: BTreeMap<ShardId, TransactionPart>,
     /// `None` while the cluster is below feature level `WRITTEN_PARTS`.
     pub(super) written_parts: Option<WrittenParts>,
+    /// The effects of the parts that have been measured, while a full quota delays the prepare requests.
+    pub(super) growths: Option<BTreeMap<ShardId, PartGrowth>>,
     pub(super) votes: BTreeMap<ShardId, PrepareVote>,
     pub(super) is_deciding: bool,
 }
@@ -81,17 +84,29 @@ impl CoordinatedAttempt {
         shards.filter(|shard| *shard != self.anchor.shard).collect()
     }
 
-    /// Returns the request that prepares the part of `shard` for the attempt `id`.
+    /// Returns the request that measures or prepares the part of `shard` for the attempt `id`.
     pub(super) fn prepare_request(&self, id: TransactionId, shard: ShardId) -> InternalRequest {
+        let (keyspace, part) = (
+            self.transaction.keyspace,
+            self.parts.get(&shard).cloned().unwrap_or_default(),
+        );
+        if self.growths.is_some() {
+            return InternalRequest::MeasureGrowth {
+                keyspace,
+                shard,
+                part,
+            };
+        }
+
         let all_parts = self.parts.len().saturating_as::<u16>();
         let prepare = PrepareRequest {
-            keyspace: self.transaction.keyspace,
+            keyspace,
             shard,
             id,
             op_id: self.transaction.op_id,
             anchor: self.anchor.shard,
             parts: self.written_parts.map_or(all_parts, |written| written.then),
-            part: self.parts.get(&shard).cloned().unwrap_or_default(),
+            part,
             reject_on_mismatch: self.has_no_else_branch(),
         };
 

@@ -22,10 +22,12 @@
 //! * no client or participant is notified of a commit before the decision is written.
 
 use std::collections::BTreeMap;
+use std::ops::Add;
 
 use meridian_causal::OpId;
 use rand::Rng;
 
+use crate::api::growth::PartGrowth;
 use crate::api::internal_requests::{InternalRequest, InternalResponse};
 use crate::api::request::Response;
 use crate::api::stored_reads::retry_part;
@@ -44,6 +46,7 @@ use crate::log::command::Op;
 use crate::log::two_phase::{DecideOp, TransactOp};
 use crate::marks::Mark;
 use crate::node_context::NodeContext;
+use crate::requests::size_quota;
 use crate::requests::validate_write::admit_transaction;
 use crate::shard::action_results;
 use crate::tracker::wait_reason::{CommitWait, InternalWait, WaitReason};
@@ -53,6 +56,23 @@ use crate::transactions::attempts::CoordinatedAttempt;
 
 /// The maximum number of times that a `Prepare` is redirected to a participant's new leader.
 const PREPARE_REDIRECTS_MAX: u32 = 3;
+
+/// Validates a transaction, checks that its anchor `group` accepts it, and returns its parts.
+fn admit_and_split(
+    group: &Group,
+    node: &NodeContext,
+    transaction: &Transaction,
+) -> Result<BTreeMap<ShardId, TransactionPart>, Error> {
+    NodeContext::check_transaction(transaction)?;
+    let parts = node.split_transaction(transaction)?;
+
+    let is_checked_here = parts.len() == 1 || !size_quota::is_checked_by_coordinator(node);
+    let own = parts.get(&group.id.shard).filter(|_| is_checked_here);
+    let actions = transaction.then.iter().chain(&transaction.otherwise);
+    admit_transaction(group, node, actions, own)
+        .or_else(|error| group.review_rejection(node, transaction.op_id, error))?;
+    Ok(parts)
+}
 
 impl Core {
     /// Handles a transaction that `zones` zones must have, at the leader of its anchor shard.
@@ -85,17 +105,10 @@ impl Core {
 
     /// Proposes a single-shard transaction as one log entry. Any other starts a two-phase commit.
     pub(super) fn start_commit(&mut self, routed: RoutedRequest, transaction: Transaction) {
-        let actions = transaction.then.iter().chain(&transaction.otherwise);
         let Some(group) = self.groups.group(routed.group) else {
             return;
         };
-        let admitted = admit_transaction(group, &self.node, actions)
-            .or_else(|error| group.review_rejection(&self.node, transaction.op_id, error));
-        if let Err(error) = admitted.and_then(|()| NodeContext::check_transaction(&transaction)) {
-            self.tracker.respond(routed.origin, Err(error));
-            return;
-        }
-        let mut parts = match self.node.split_transaction(&transaction) {
+        let mut parts = match admit_and_split(group, &self.node, &transaction) {
             Ok(parts) => parts,
             Err(error) => {
                 self.tracker.respond(routed.origin, Err(error));
@@ -191,11 +204,17 @@ impl Core {
             anchor: routed.group,
             term: self.groups.group(routed.group).map_or(0, Group::term),
             transaction,
+            growths: size_quota::needs_measuring(&self.node, routed.group, parts.values())
+                .then(BTreeMap::new),
             parts,
             votes: BTreeMap::new(),
             is_deciding: false,
         };
-        let participants = coordination.participants();
+        let participants = if coordination.growths.is_some() {
+            coordination.parts.keys().copied().collect()
+        } else {
+            coordination.participants()
+        };
         let other = self.coordinations.open.insert(id, coordination);
         assert!(
             other.is_none(),
@@ -232,6 +251,34 @@ impl Core {
         }
     }
 
+    /// Records the measured effect of one part. After the last, prepares the parts unless they add data together.
+    fn handle_growth(&mut self, id: TransactionId, shard: ShardId, growth: PartGrowth) {
+        let Some(attempt) = self.coordinations.open.get_mut(&id) else {
+            return;
+        };
+        let is_complete = |growths: &mut BTreeMap<_, _>| {
+            growths.insert(shard, growth);
+            growths.len() == attempt.parts.len()
+        };
+        let Some(growths) = attempt.growths.take_if(is_complete) else {
+            return;
+        };
+
+        Mark::TxnMeasured.reach();
+        let total = growths.into_values().fold(PartGrowth::NONE, Add::add);
+        if let Err(error) = size_quota::judge(
+            &self.node,
+            attempt.anchor,
+            total,
+            attempt.has_no_else_branch(),
+        ) {
+            return self.abort_attempt(id, error);
+        }
+        for shard in attempt.participants() {
+            self.send_prepare(id, shard, 0);
+        }
+    }
+
     /// Handles a participant's response to `Prepare`. Proposes the decision after the last vote,
     /// follows a leader redirect, or aborts the attempt.
     fn handle_vote(
@@ -255,6 +302,9 @@ impl Core {
                     self.propose_decision(id);
                 }
                 return;
+            }
+            Ok(Response::Internal(inner)) if let InternalResponse::Growth(growth) = *inner => {
+                return self.handle_growth(id, shard, growth);
             }
             Ok(_) => shard_timeout_error(),
             Err(error) => error,

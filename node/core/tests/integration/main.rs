@@ -41,6 +41,7 @@ mod restore;
 mod retirement;
 mod retried_results;
 mod single_replica;
+mod size_quota;
 mod slow_copies;
 mod stale_disk;
 mod stranded_tombstones;

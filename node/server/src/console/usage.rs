@@ -17,6 +17,7 @@ pub(super) async fn sizes(user: &ConsoleUser<'_>) -> Result<Value, Status> {
         json!({
             "name": size.keyspace,
             "bytes": size.bytes,
+            "hidden_bytes": size.hidden_bytes,
             "tombstones": size.tombstones,
             "backlog_bytes": size.backlog_bytes,
             "max_bytes": size.max_bytes,

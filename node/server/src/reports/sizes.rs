@@ -34,7 +34,8 @@ pub(crate) async fn of_groups(
             zone: status.group.zone.0.into(),
             applied: status.applied,
             keys: status.counts.keys,
-            bytes: status.counts.live_bytes,
+            bytes: status.counts.live_bytes - status.counts.hidden_bytes,
+            hidden_bytes: status.counts.hidden_bytes,
             tombstones: status.backlogs.tombstones,
             backlog_bytes: if with_backlog && status.is_leader {
                 backlog_bytes(calls, status).await
@@ -84,6 +85,7 @@ pub(crate) fn total(
         keyspace: keyspace.name.clone(),
         keys: best.values().map(|replica| replica.keys).sum(),
         bytes: best.values().map(|replica| replica.bytes).sum(),
+        hidden_bytes: best.values().map(|replica| replica.hidden_bytes).sum(),
         tombstones: best.values().map(|replica| replica.tombstones).sum(),
         backlog_bytes: own.iter().map(|replica| replica.backlog_bytes).sum(),
         max_bytes: catalog.max_bytes(keyspace),

@@ -141,6 +141,8 @@ pub struct ShardKeyStats {
     pub written: u64,
     /// The size of the live keys and values.
     pub live_bytes: u64,
+    /// The part of `live_bytes` that no read returns.
+    pub hidden_bytes: u64,
     /// Whether `live_bytes` includes the records that an earlier release wrote.
     pub is_size_complete: bool,
 }

@@ -231,6 +231,9 @@ fn shard_meta_at(level: FeatureLevel) -> ShardMeta {
     if level >= FeatureLevel::LIVE_BYTES {
         meta.live_bytes = generate(123);
     }
+    if level >= FeatureLevel::VISIBLE_BYTES {
+        (meta.visible_bytes, meta.loser_bytes) = generate(130);
+    }
     meta
 }
 

@@ -76,10 +76,12 @@ impl Applier<'_, '_, '_> {
 
         let had_transaction_log = self.meta.feature_level >= FeatureLevel::TRANSACTION_LOG;
         self.meta.feature_level = self.meta.feature_level.max(level);
+        if !had_transaction_log || self.meta.feature_level >= FeatureLevel::VISIBLE_BYTES {
+            self.count_live_bytes()?;
+        }
         if had_transaction_log {
             return Ok(());
         }
-        self.count_live_bytes()?;
         self.note_unlogged_writes(&VersionVector::new(), &self.meta.received.clone())
     }
 

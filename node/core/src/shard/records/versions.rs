@@ -13,7 +13,7 @@ use meridian_causal::{Dot, NEVER_MS, Sibling, SiblingDedup, SiblingSet, Subkey};
 use meridian_storage::{PartialRecord, Read};
 
 use super::damaged_values::DamagedValues;
-use super::live_bytes;
+use super::live_bytes::RecordBytes;
 use crate::catalog::feature_level::FeatureLevel;
 use crate::error::Error;
 use crate::shard::applier::{Applier, LoadedKey};
@@ -134,7 +134,7 @@ pub fn scan(
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(in crate::shard) struct IndexContribution {
     pub(in crate::shard) is_live: bool,
-    pub(in crate::shard) live_bytes: usize,
+    pub(in crate::shard) bytes: RecordBytes,
     /// Whether the key is in the index of keys with conflicts. Here siblings count as duplicates
     /// only if they have the same op id, at every feature level. Readers of the index must
     /// therefore skip keys whose siblings have equal content.
@@ -166,7 +166,7 @@ impl IndexContribution {
         };
         Self {
             is_live: is_key && (is_live || is_map),
-            live_bytes: live_bytes::of_record(name, set),
+            bytes: RecordBytes::new(name, set, subkeys),
             is_conflict: is_key
                 && is_live
                 && (is_map || set.is_conflict_by(SiblingDedup::Operation)),
@@ -367,13 +367,7 @@ impl Applier<'_, '_, '_> {
             before.tombstones.len(),
             after.tombstones.len(),
         );
-        if self.meta.live_bytes.includes(key) {
-            adjust_total(
-                &mut self.meta.live_bytes.total,
-                before.live_bytes,
-                after.live_bytes,
-            );
-        }
+        self.adjust_sizes(key, before.bytes, after.bytes);
 
         if before.is_conflict != after.is_conflict {
             let store_key = ConflictKey::encode(self.prefix, key);

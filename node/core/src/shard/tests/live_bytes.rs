@@ -7,7 +7,8 @@ use crate::catalog::feature_level::FeatureLevel;
 use crate::config::InjectedBugs;
 use crate::limits::SIZE_COUNT_PAGE_RECORDS;
 use crate::log::command::Op;
-use crate::shard::records::{live_bytes, versions};
+use crate::shard::records::live_bytes::RecordBytes;
+use crate::shard::records::versions;
 use crate::store::keys::VersionKey;
 use crate::store::meta::LiveBytes;
 
@@ -17,8 +18,12 @@ pub(super) fn recount(zone: &TestZone) -> u64 {
     let mut add = |store_key: &[u8], record: &[u8]| {
         let name = VersionKey::user_key(store_key)?;
         if zone.meta().live_bytes.includes(name) {
-            total +=
-                live_bytes::of_record(name, &VersionKey::decode_borrowed(store_key, record)?.1);
+            total += RecordBytes::new(
+                name,
+                &VersionKey::decode_borrowed(store_key, record)?.1,
+                None,
+            )
+            .live;
         }
         Ok(ControlFlow::Continue(()))
     };

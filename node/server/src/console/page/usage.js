@@ -64,7 +64,7 @@ function sizeCells(keyspace) {
     const found = state.sizes?.keyspaces.find(({ name }) => name === keyspace.name);
     if (!found) return ["", "", ""];
     const hasQuota = found.max_bytes != null;
-    const text = `${found.complete ? "" : "at least "}${size(found.bytes)}${hasQuota ? ` of ${size(found.max_bytes)}` : ""}`;
+    const text = `${found.complete ? "" : "at least "}${size(found.bytes)}${hasQuota ? ` of ${size(found.max_bytes)}` : ""}${found.hidden_bytes ? ` (+${size(found.hidden_bytes)} hidden)` : ""}`;
     const used = make("span", { class: hasQuota && found.bytes >= found.max_bytes ? "bad" : null }, text);
     return [{ number: used }, { number: size(found.backlog_bytes) }, { number: number(found.tombstones) }];
 }

@@ -14,6 +14,7 @@
 //!   that arrives after its attempt took effect is rejected. A prepare that arrives after its
 //!   attempt was aborted holds its locks until the shard has queried the anchor shard.
 
+mod dry_run;
 mod two_phase;
 
 use std::collections::BTreeMap;
