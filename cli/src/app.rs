@@ -78,6 +78,7 @@ pub(crate) struct App<'a> {
     /// Whether the command is a line of a script. If so, it must not prompt the user.
     pub(crate) is_scripted: bool,
     pub(crate) is_in_shell: bool,
+    pub(crate) waits_for_rate_limit: bool,
     /// The arguments as typed, without the program name. Empty if any argument is not valid UTF-8.
     pub(crate) command_line: Vec<String>,
 }
@@ -94,12 +95,18 @@ impl<'a> App<'a> {
             out,
             is_scripted: false,
             is_in_shell: false,
+            waits_for_rate_limit: false,
             command_line: Vec::new(),
         }
     }
 
     pub(crate) async fn client(&mut self) -> Result<Client, Failure> {
-        self.clients.client(&self.settings).await
+        let client = self.clients.client(&self.settings).await?;
+        Ok(if self.waits_for_rate_limit {
+            client.waiting_for_rate_limit()
+        } else {
+            client
+        })
     }
 
     /// Rejects `--op-id` if a load balancer has chosen the zone, because a second zone would apply the write again.

@@ -26,6 +26,7 @@ use crate::error::{Effect, Error, ErrorKind};
 use crate::link;
 use crate::node_address::{NodeAddress, TransportSettings};
 use crate::password_auth::AuthenticatedChannel;
+use crate::rate_limit_wait::await_turn;
 use crate::reason;
 use crate::retry::{ATTEMPTS_MAX, backoff};
 
@@ -85,12 +86,14 @@ macro_rules! calls {
         $(
             $(#[$doc])*
             pub async fn $name(&self, request: wire::$request) -> Result<wire::$response, Error> {
-                let until = Instant::now() + self.timeout;
+                let started = Instant::now();
+                let until = started + self.timeout;
                 for attempt in 1.. {
                     let mut client = $service::new(self.channel.clone())
                         .max_decoding_message_size(crate::MESSAGE_SIZE_BYTES_MAX);
                     let result = self.$kind(Box::pin(client.$call(self.request(request.clone())))).await;
                     match result {
+                        Err(error) if await_turn(&error, started).await => {}
                         Err(error) if may_repeat(&error, attempt) && Instant::now() < until => {
                             tokio::time::sleep(backoff(attempt, rand::random())).await;
                         }

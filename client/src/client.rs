@@ -18,6 +18,7 @@ use crate::link::{Link, OperationReply};
 use crate::node_address::{NodeAddress, TransportSettings};
 use crate::proxy_choice::choose_route;
 use crate::proxy_endpoints::Route;
+use crate::rate_limit_wait::RateLimitWait;
 use crate::results::ServedBy;
 use crate::retry::{RetryBudget, attempt_timeout};
 use crate::retry_loop::{RetryLoop, can_fail_over};
@@ -264,6 +265,8 @@ pub struct Client {
     inner: Arc<SharedClientState>,
     keyspace: Arc<str>,
     session: Option<Session>,
+    /// Set if requests wait for the user's rate limit.
+    rate_limit_wait: Option<RateLimitWait>,
 }
 
 impl Client {
@@ -278,6 +281,7 @@ impl Client {
             inner: Arc::new(inner),
             keyspace: keyspace.into(),
             session: None,
+            rate_limit_wait: None,
         }
     }
 
@@ -297,6 +301,7 @@ impl Client {
             inner: Arc::clone(&self.inner),
             keyspace: name.into(),
             session: None,
+            rate_limit_wait: self.rate_limit_wait.clone(),
         }
     }
 
@@ -310,6 +315,25 @@ impl Client {
             session: Some(session.clone()),
             ..self.clone()
         }
+    }
+
+    /// Returns a client whose requests wait for their turn under the user's rate limit, instead of failing with
+    /// `RATE_LIMITED`. The wait does not count toward the timeout.
+    ///
+    /// Calls that make several requests, such as scans, batches and transactions, always wait.
+    #[must_use]
+    pub fn waiting_for_rate_limit(&self) -> Self {
+        Self {
+            rate_limit_wait: Some(RateLimitWait::default()),
+            ..self.clone()
+        }
+    }
+
+    /// Returns how long the requests of this client and its clones have waited for the rate limit.
+    pub(crate) fn rate_limit_waited(&self) -> Duration {
+        self.rate_limit_wait
+            .as_ref()
+            .map_or(Duration::ZERO, RateLimitWait::total)
     }
 
     /// Returns the session token to send: the request's own token if it has one, otherwise that of
@@ -368,7 +392,7 @@ impl Client {
     ) -> Result<OperationReply, Error> {
         let written_keys = self.inner.caches.written_keys(&operation);
         let reply = RetryLoop::new(&self.inner, &self.keyspace, operation, scope)
-            .run()
+            .run(self.rate_limit_wait.as_ref())
             .await;
         self.inner.caches.evict(&self.keyspace, &written_keys);
         reply

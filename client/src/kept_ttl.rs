@@ -33,11 +33,12 @@ impl Client {
             ));
         }
         let (key, value) = (copy_bytes(key), copy_bytes(value));
+        let client = self.waiting_for_rate_limit();
         let (deadline, mut attempt) = (Instant::now() + self.timeout(), options.clone());
         let mut round = 0;
         loop {
             round += 1;
-            let read = self
+            let read = client
                 .entry(&key, &ReadOptions::level(ReadLevel::Linearizable))
                 .await?;
             let applies_to_read = match &options.intent {
@@ -63,14 +64,14 @@ impl Client {
                 options.intent.clone()
             };
             let wait = backoff(round, rand::random());
-            match self
+            match client
                 .put_with_expiry_of(&read, value.clone(), &attempt, None)
                 .await
             {
                 Err(error)
                     if applies_to_read
                         && error.reason() == reason::VERSION_MISMATCH
-                        && Instant::now() + wait < deadline =>
+                        && Instant::now() + wait < deadline + client.rate_limit_waited() =>
                 {
                     sleep(wait).await;
                 }

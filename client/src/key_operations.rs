@@ -227,7 +227,8 @@ impl Client {
     ///
     /// The batch is not atomic, and writes to the same key may be applied in any order.
     pub async fn batch_write(&self, writes: Vec<Write>) -> Vec<Result<Written, Error>> {
-        let writes = writes.into_iter().map(|write| self.write_one(write));
+        let client = self.waiting_for_rate_limit();
+        let writes = writes.into_iter().map(|write| client.write_one(write));
         stream::iter(writes)
             .buffered(BATCH_IN_FLIGHT)
             .collect()

@@ -93,6 +93,7 @@ mod password_auth;
 mod proxy_choice;
 mod proxy_endpoints;
 mod proxy_transport;
+mod rate_limit_wait;
 pub mod reason;
 mod result_streams;
 mod results;

@@ -32,8 +32,9 @@ impl Keyspace {
         &self,
         keys: impl IntoIterator<Item = impl AsRef<[u8]>>,
     ) -> Result<Vec<Entry>, Error> {
+        let client = self.client().waiting_for_rate_limit();
         read_each(keys.into_iter().map(copy_bytes).collect(), |key| {
-            self.get(key)
+            client.entry(key, self.read_options())
         })
         .await
     }

@@ -15,7 +15,9 @@ use crate::verified_channel::{Dialer, PinnedCluster, VerifiedChannel};
 
 pub(crate) const CONNECT_TIME_MAX: Duration = Duration::from_secs(2);
 const STREAM_WINDOW_BYTES: u32 = 8 << 20;
-const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
+/// h2 closes a connection whose unread small frames exceed a budget of half this window, at 256 bytes each. This leaves room
+/// for a whole stream window of them, so that a slow consumer of a watch gets backpressure instead.
+const CONNECTION_WINDOW_BYTES: u32 = 512 << 20;
 const PING_INTERVAL: Duration = Duration::from_secs(5);
 const PING_TIMEOUT: Duration = Duration::from_secs(5);
 

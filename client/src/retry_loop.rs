@@ -15,6 +15,7 @@ use crate::error::{Effect, Error, ErrorKind};
 use crate::failed_attempts::FailedAttempts;
 use crate::link::{OperationReply, payload_size};
 use crate::options::millis;
+use crate::rate_limit_wait::{RateLimitWait, await_turn};
 use crate::reason;
 use crate::retry::{attempt_timeout, backoff, delay_after_rejection};
 use crate::routes::{RouteNode, RoutingScope, RoutingTable};
@@ -81,8 +82,16 @@ impl<'a> RetryLoop<'a> {
     }
 
     /// Retries until the operation succeeds, fails with a final error, or reaches its deadline.
-    pub(crate) async fn run(mut self) -> Result<OperationReply, Error> {
+    /// With `turn`, it also waits for the user's rate limit.
+    pub(crate) async fn run(
+        mut self,
+        turn: Option<&RateLimitWait>,
+    ) -> Result<OperationReply, Error> {
         check_size(&self.operation)?;
+        let started = self
+            .deadline
+            .checked_sub(self.timeout)
+            .unwrap_or(self.deadline);
         loop {
             let error = match self.attempt().await {
                 Ok(reply) => {
@@ -91,6 +100,13 @@ impl<'a> RetryLoop<'a> {
                 }
                 Err(error) => error,
             };
+            if let Some(turn) = turn
+                && Box::pin(await_turn(&error, started)).await
+            {
+                turn.add(self.restart());
+                continue;
+            }
+
             self.failures.record(&error);
             if self.try_redirect(&error) || self.try_leave_corrupt_zone(&error) {
                 continue;
@@ -101,6 +117,14 @@ impl<'a> RetryLoop<'a> {
                 None => return Err(self.finish(error)),
             }
         }
+    }
+
+    /// Gives the operation its whole timeout again, on its first choice of node. Returns the time that it had used.
+    fn restart(&mut self) -> Duration {
+        let deadline = Instant::now() + self.timeout;
+        self.attempts = 0;
+        self.tried.clear();
+        deadline - std::mem::replace(&mut self.deadline, deadline)
     }
 
     async fn attempt(&mut self) -> Result<OperationReply, Error> {
@@ -130,7 +154,8 @@ impl<'a> RetryLoop<'a> {
                 reply_to_result(reply)
             }
             Err(error) => {
-                node.link.mark_suspect();
+                node.link
+                    .record_failure(&error, waits_for_other_zones(&self.operation));
                 self.inner.refresh_soon();
                 Err(error)
             }
@@ -391,6 +416,23 @@ fn check_size(operation: &Operation) -> Result<(), Error> {
         "request of {bytes} bytes exceeds the client's limit of {OPERATION_BYTES_MAX} bytes and was not sent"
     );
     Err(Error::new(ErrorKind::InvalidArgument, reason, message))
+}
+
+/// Returns whether a node may hold the operation until its deadline, while it waits for other zones.
+fn waits_for_other_zones(operation: &Operation) -> bool {
+    let level = match operation {
+        Operation::Put(put) => put.level,
+        Operation::Delete(delete) => delete.level,
+        Operation::Add(add) => add.level,
+        Operation::Expire(expire) => expire.level,
+        Operation::ChangeFields(change) => change.level,
+        Operation::ChangeMembers(change) => change.level,
+        Operation::Transact(_) => None,
+        Operation::Get(_) | Operation::Scan(_) | Operation::Validate(_) => {
+            return on_behind_policy(operation) == Some(wire::OnBehind::Wait.into());
+        }
+    };
+    level.is_some_and(|level| level.kind() != wire::write_level::Kind::Zone)
 }
 
 /// Returns what a read at the session consistency level does if the replica lags behind the session

@@ -39,14 +39,14 @@ impl Client {
     /// Creates a scan that reads keys in order, one page at a time. No request is sent until the
     /// first page is fetched.
     pub fn scan(&self, query: ScanQuery) -> Scan {
-        Scan::new(self.clone(), query)
+        Scan::new(self, query)
     }
 }
 
 impl Scan {
-    pub(crate) fn new(client: Client, query: ScanQuery) -> Self {
+    pub(crate) fn new(client: &Client, query: ScanQuery) -> Self {
         Self {
-            client,
+            client: client.waiting_for_rate_limit(),
             query,
             token: Bytes::new(),
             session: SessionToken::default(),
@@ -59,7 +59,7 @@ impl Scan {
     }
 
     /// Creates a scan that reads only from `zone` and never fails over.
-    pub(crate) fn in_zone(client: Client, query: ScanQuery, zone: String) -> Self {
+    pub(crate) fn in_zone(client: &Client, query: ScanQuery, zone: String) -> Self {
         Self {
             zone: Some(zone),
             ..Self::new(client, query)
@@ -67,7 +67,7 @@ impl Scan {
     }
 
     /// Creates a scan that reads from the open snapshot (`View`) identified by the token `view`.
-    pub(crate) fn from_view(client: Client, query: ScanQuery, view: Bytes) -> Self {
+    pub(crate) fn from_view(client: &Client, query: ScanQuery, view: Bytes) -> Self {
         Self {
             view,
             ..Self::new(client, query)

@@ -11,6 +11,7 @@ use crate::error::Error;
 use crate::failed_attempts::FailedAttempts;
 use crate::link::{request_with_size_limit, status_to_error};
 use crate::password_auth::AuthenticatedChannel;
+use crate::rate_limit_wait::await_turn;
 use crate::retry::{attempt_timeout, backoff, delay_after_rejection};
 use crate::routes::RoutingScope;
 use crate::sync_failover::SyncFailover;
@@ -114,7 +115,7 @@ where
 }
 
 /// Retries a unary gRPC call until it succeeds, fails with an error that must not be retried, or
-/// reaches the deadline. `name` and `keyspace` are those of the first [`NodeChoice`].
+/// reaches the deadline. It waits for the user's rate limit. `name` and `keyspace` are those of the first [`NodeChoice`].
 pub(crate) async fn call_with_retries<T, F>(
     inner: &Arc<SharedClientState>,
     mut name: &str,
@@ -124,11 +125,12 @@ pub(crate) async fn call_with_retries<T, F>(
 where
     F: Future<Output = Result<Response<T>, Status>>,
 {
-    let deadline = Instant::now() + inner.timeout;
-    let remaining = || deadline.saturating_duration_since(Instant::now());
+    let started = Instant::now();
+    let mut deadline = started + inner.timeout;
     let (mut rotation, mut attempts) = (inner.next_rotation(), 0);
     let mut failures = FailedAttempts::default();
     loop {
+        let remaining = move || deadline.saturating_duration_since(Instant::now());
         let error = match call_once(
             inner,
             NodeChoice {
@@ -147,6 +149,11 @@ where
             }
             Err(error) => error,
         };
+        if await_turn(&error, started).await {
+            deadline = Instant::now() + inner.timeout;
+            continue;
+        }
+
         (name, rotation, attempts) = ("", rotation.wrapping_add(1), attempts + 1);
         let wait = match error.retry_after() {
             Some(retry_after) => {

@@ -19,6 +19,7 @@ use std::time::Instant;
 
 use tokio::time::sleep;
 
+use crate::client::Client;
 use crate::entry::Entry;
 use crate::error::Error;
 use crate::key_operations::copy_bytes;
@@ -64,30 +65,31 @@ impl Keyspace {
         mut change: impl FnMut(&Entry) -> C,
     ) -> Result<Option<Written>, Error> {
         let key = copy_bytes(key);
-        let deadline = Instant::now() + self.client().timeout();
+        let client = self.client().waiting_for_rate_limit();
+        let deadline = Instant::now() + client.timeout();
         let mut read = self.read_options().clone();
         let (mut round, mut newer) = (0, None);
         loop {
             round += 1;
             let entry = match newer.take() {
                 Some(entry) => entry,
-                None => self.client().entry(&key, &read).await?,
+                None => client.entry(&key, &read).await?,
             };
             let decided = change(&entry).into();
             if matches!(decided, Change::Keep) && read.level == ReadLevel::Eventual {
                 read.level = ReadLevel::Linearizable;
-                newer = Box::pin(self.newer_entry(&entry, &read)).await?;
+                newer = Box::pin(client.newer_entry(&entry, &read)).await?;
                 if newer.is_some() {
                     continue;
                 }
             }
 
-            let error = match self.replace(&entry, decided).await {
+            let error = match client.replace(&entry, decided).await {
                 Err(error) if error.reason() == reason::VERSION_MISMATCH => error,
                 result => return result,
             };
             let wait = backoff(round, rand::random());
-            if Instant::now() + wait >= deadline {
+            if Instant::now() + wait >= deadline + client.rate_limit_waited() {
                 return Err(error);
             }
             sleep(wait).await;
@@ -96,10 +98,12 @@ impl Keyspace {
             read.level = ReadLevel::Linearizable;
         }
     }
+}
 
+impl Client {
     /// Reads the key of `seen` again, and returns its entry if that has changed.
     async fn newer_entry(&self, seen: &Entry, read: &ReadOptions) -> Result<Option<Entry>, Error> {
-        match self.client().entry(&seen.key, read).await {
+        match self.entry(&seen.key, read).await {
             Ok(entry) => Ok(Some(entry).filter(|entry| entry.context != seen.context)),
             // A mirror has no linearizable reads.
             Err(error)
@@ -116,12 +120,11 @@ impl Keyspace {
             intent: Intent::IfContext(read.context.clone()),
             ..WriteOptions::default()
         };
-        let client = self.client();
-        let scope = Some(client.inner().widest_scope());
+        let scope = Some(self.inner().widest_scope());
         let value = match change {
             Change::Keep => return Ok(None),
             Change::PutKeepingTtl(value) => {
-                return Box::pin(client.put_with_expiry_of(read, value, &options, scope))
+                return Box::pin(self.put_with_expiry_of(read, value, &options, scope))
                     .await
                     .map(Some);
             }
@@ -132,7 +135,7 @@ impl Keyspace {
             }
             Change::Delete => None,
         };
-        let written = client.write(read.key.clone(), value, &options, scope);
+        let written = self.write(read.key.clone(), value, &options, scope);
         written.await.map(Some)
     }
 }

@@ -270,6 +270,11 @@ impl Keyspace {
         } else {
             FieldSelection::page(start, limit)
         };
+        let client = if limit == 0 {
+            client
+        } else {
+            client.waiting_for_rate_limit()
+        };
         Ok(Pending::new(async move {
             let page = client.read_fields(key, &selection, &read).await?;
             let count = page.map.field_count();
@@ -304,6 +309,7 @@ impl Keyspace {
         let (client, read) = (self.client()?, read_options(level.as_ref())?);
         Ok(Pending::new(async move {
             let page = client
+                .waiting_for_rate_limit()
                 .member_page(key, start.into(), limit, &read)
                 .await?
                 .unwrap_or_default();

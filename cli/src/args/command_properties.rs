@@ -6,6 +6,16 @@ use std::path::Path;
 use super::{ClusterCommand, ExportArgs, RangeArgs};
 
 impl ClusterCommand {
+    /// Returns whether the command's requests wait for the user's rate limit. Those that make only one report it
+    /// instead, and an import has its own flow control.
+    pub(crate) const fn waits_for_rate_limit(&self) -> bool {
+        let is_single = matches!(
+            self,
+            Self::Put(_) | Self::Get(_) | Self::Ttl(_) | Self::Expire(_) | Self::Counter(_)
+        ) || matches!(self, Self::Delete(delete) if delete.key.is_some());
+        !is_single && !matches!(self, Self::Import(_))
+    }
+
     /// Returns whether the command consumes standard input.
     pub(crate) fn reads_stdin(&self) -> bool {
         let is_stdin = |file: &Path| file == Path::new("-");

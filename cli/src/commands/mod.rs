@@ -45,6 +45,7 @@ pub(crate) async fn run(app: &mut App<'_>, command: ClusterCommand) -> CommandRe
         app.out
             .hint(&format!("note: {option} is empty and is ignored"));
     }
+    app.waits_for_rate_limit = command.waits_for_rate_limit();
     let only_prints = command.only_prints();
     let running = Box::pin(dispatch(app, command));
     if !only_prints {

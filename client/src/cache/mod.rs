@@ -155,8 +155,12 @@ impl Cache {
         &self,
         keys: impl IntoIterator<Item = impl AsRef<[u8]>>,
     ) -> Result<Vec<Entry>, Error> {
+        let waiting = Self {
+            client: self.client.waiting_for_rate_limit(),
+            ..self.clone()
+        };
         read_each(keys.into_iter().map(copy_bytes).collect(), |key| {
-            self.get(key)
+            waiting.get(key)
         })
         .await
     }

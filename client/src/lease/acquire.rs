@@ -92,7 +92,7 @@ impl Client {
         };
         let call = |mut node: NodeClient, request| async move { node.lease_acquire(request).await };
         let (held, received_at) = self
-            .send_lease_request(&name, message, timeout, attempts, call)
+            .send_lease_request(&name, message, (timeout, is_waiting), attempts, call)
             .await?;
         // A client that waited for the lease does not know when it was granted, only that this was
         // after the request was sent. After a long wait, renew immediately so that the TTL is
@@ -114,7 +114,7 @@ impl Client {
             let call = |mut node: NodeClient, request| async move { node.hello(request).await };
             let hello = |_keyspace| wire::HelloRequest {};
             match self
-                .send_lease_request(name, hello, timeout, attempts, call)
+                .send_lease_request(name, hello, (timeout, false), attempts, call)
                 .await
             {
                 Ok((hello, _)) => return Ok(hello.stamp_ms),

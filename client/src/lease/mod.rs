@@ -221,7 +221,7 @@ impl Client {
         };
         let call = |mut node: NodeClient, request| async move { node.lease_renew(request).await };
         let response = self
-            .send_lease_request(&lease.name, message, timeout, attempts, call)
+            .send_lease_request(&lease.name, message, (timeout, false), attempts, call)
             .await;
         let (held, _) = response.map_err(Error::without_effect)?;
         held_lease_from_wire(held, sent_at)
@@ -239,7 +239,7 @@ impl Client {
             let remaining = deadline.saturating_duration_since(Instant::now());
             let call = |mut node: NodeClient, request| async move { node.lease_end(request).await };
             let error = match self
-                .send_lease_request(&lease.name, message, remaining / 2, attempts, call)
+                .send_lease_request(&lease.name, message, (remaining / 2, false), attempts, call)
                 .await
             {
                 Ok(_ended) => return Ok(()),
@@ -275,7 +275,7 @@ impl Client {
             let remaining = deadline.saturating_duration_since(Instant::now());
             let call = |mut node: NodeClient, request| async move { node.lease_get(request).await };
             match self
-                .send_lease_request(&name, message, remaining / 2, attempts, call)
+                .send_lease_request(&name, message, (remaining / 2, false), attempts, call)
                 .await
             {
                 Ok((response, _)) => return Ok(lease_state_from_wire(response)),
@@ -290,12 +290,12 @@ impl Client {
     }
 
     /// Sends one request, which `request` builds from the keyspace name to use. Returns the response
-    /// and its arrival time.
+    /// and its arrival time. `is_waiting` is set if the node may hold the request for its whole timeout.
     async fn send_lease_request<Q, A, F>(
         &self,
         name: &Bytes,
         request: impl FnOnce(String) -> Q,
-        timeout: Duration,
+        (timeout, is_waiting): (Duration, bool),
         attempts: u32,
         call: impl FnOnce(NodeClient, tonic::Request<Q>) -> F,
     ) -> Result<(A, Instant), Error>
@@ -327,7 +327,7 @@ impl Client {
         };
 
         if error.has_no_response() {
-            node.link.mark_suspect();
+            node.link.record_failure(&error, is_waiting);
             self.inner().refresh_soon();
         }
         Err(if is_failover {

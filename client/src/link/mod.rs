@@ -40,6 +40,8 @@ const OPEN_TIME_MAX: Duration = Duration::from_secs(3);
 const SUSPECT_TIME: Duration = Duration::from_millis(500);
 /// Timeout of one request that checks whether a node that has failed responds again.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+/// Timeout of the request that checks a node after a long wait has ended without a response.
+const VERIFY_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a failure to open the gRPC stream to a node is cached. During this time, other callers
 /// receive the same error without a new attempt.
 const FAILURE_CACHE_TIME: Duration = Duration::from_millis(100);
@@ -92,6 +94,8 @@ pub(crate) struct Link {
     suspect_until_ms: AtomicU64,
     /// Whether the node has failed, and has neither answered nor refused a probe since.
     is_probing: AtomicBool,
+    /// Whether the node is being checked after a long wait.
+    is_verifying: AtomicBool,
     readiness: Arc<Readiness>,
 }
 
@@ -124,6 +128,7 @@ impl Link {
             created_at: Instant::now(),
             suspect_until_ms: AtomicU64::new(0),
             is_probing: AtomicBool::new(false),
+            is_verifying: AtomicBool::new(false),
             readiness: Arc::default(),
         }
     }
@@ -181,6 +186,30 @@ impl Link {
         if !self.is_probing.swap(true, Ordering::Relaxed) {
             tokio::spawn(Self::probe_until_answered(Arc::downgrade(self)));
         }
+    }
+
+    /// Records that a request got no response. The end of a long wait is no evidence against the node, because its
+    /// response may be only slightly late. The node is then suspected only if it also fails a probe.
+    pub(crate) fn record_failure(self: &Arc<Self>, error: &Error, is_long_wait: bool) {
+        if !is_long_wait || error.reason() == crate::reason::UNREACHABLE {
+            return self.mark_suspect();
+        }
+        if self.is_verifying.swap(true, Ordering::Relaxed) {
+            return;
+        }
+
+        let link = Arc::clone(self);
+        tokio::spawn(async move {
+            let hello = async {
+                KvClient::new(link.channel())
+                    .hello(wire::HelloRequest {})
+                    .await
+            };
+            if !matches!(timeout(VERIFY_TIMEOUT, hello).await, Ok(Ok(_))) {
+                link.mark_suspect();
+            }
+            link.is_verifying.store(false, Ordering::Relaxed);
+        });
     }
 
     /// Probes the node until a request ends without a timeout, or the link is dropped. An error ends

@@ -12,6 +12,7 @@ use crate::MESSAGE_SIZE_BYTES_MAX;
 use crate::abort_on_drop::AbortOnDropTask;
 use crate::client::Client;
 use crate::error::Error;
+use crate::rate_limit_wait::RATE_LIMIT_WAIT_MAX;
 use crate::reason;
 use crate::unary_calls::{self, UnaryAttempt};
 
@@ -21,9 +22,6 @@ const PAGES_AHEAD: usize = 8;
 /// Interval at which a parallel read renews its snapshot. Nodes keep a snapshot for 30 seconds, so
 /// two consecutive renewals may fail.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(8);
-
-/// How long to retry a page while the node responds with `RATE_LIMITED`.
-const RATE_LIMIT_WAIT_MAX: Duration = Duration::from_mins(10);
 
 /// One page of the results of a parallel read, with rows in key order. All versions of a key are in
 /// the same page.

@@ -18,7 +18,7 @@ impl Client {
     /// after a conflict.
     pub fn begin(&self, options: &TxnOptions) -> Txn {
         let deadline = Instant::now() + bounded_timeout(options.duration_max);
-        Txn::new(self.clone(), *options, deadline)
+        Txn::new(self.waiting_for_rate_limit(), *options, deadline)
     }
 
     /// Runs `body` in an optimistic transaction and commits it.
@@ -40,7 +40,7 @@ impl Client {
         Fut: Future<Output = Result<T, Error>>,
     {
         let options = *options;
-        async move { run(self, options, body).await }
+        async move { run(&self.waiting_for_rate_limit(), options, body).await }
     }
 }
 
@@ -69,6 +69,7 @@ where
             Err(error) if is_conflict(&error) => error,
             Err(error) => return Err(error),
         };
+        let deadline = deadline + client.rate_limit_waited();
         attempts = wait_before_restart(conflict, attempts, &options, deadline).await?;
     }
 }

@@ -90,7 +90,7 @@ impl Txn {
         if let Some(error) = &state.end_error {
             return Err(error.clone());
         }
-        if Instant::now() >= self.shared.deadline {
+        if Instant::now() >= self.shared.deadline + self.client.rate_limit_waited() {
             let message = format!(
                 "the transaction exceeded its time limit of {:?} and was not committed",
                 self.shared.options.duration_max

@@ -40,7 +40,7 @@ impl Client {
     pub async fn view(&self) -> Result<View, Error> {
         let opened = open(self.inner(), self.keyspace_name()).await?;
         Ok(View {
-            client: self.clone(),
+            client: self.waiting_for_rate_limit(),
             token: opened.view,
             open_max: Duration::from_millis(u64::from(opened.open_ms_max)),
             closed: false,
@@ -90,7 +90,7 @@ impl View {
     /// The read level of the query is ignored. The view must stay open until the last page has been
     /// fetched.
     pub fn scan(&self, query: ScanQuery) -> Scan {
-        Scan::from_view(self.client.clone(), query, self.token.clone())
+        Scan::from_view(&self.client, query, self.token.clone())
     }
 
     /// Closes the snapshot. If the call fails, the nodes release the snapshot when it expires.

@@ -33,6 +33,7 @@ use crate::MESSAGE_SIZE_BYTES_MAX;
 use crate::client::{Client, SharedClientState};
 use crate::error::Error;
 use crate::link::{request_with_size_limit, status_to_error};
+use crate::rate_limit_wait::await_turn;
 use crate::reason;
 use crate::result_streams::Changes;
 use crate::retry::backoff;
@@ -258,6 +259,10 @@ impl Watch {
     /// not be retried.
     async fn handle_failure(&mut self, error: Error) -> Result<(), Error> {
         self.close_stream();
+        if await_turn(&error, Instant::now()).await {
+            return Ok(());
+        }
+
         self.rotation = self.rotation.wrapping_add(1);
         if !self
             .reconnect

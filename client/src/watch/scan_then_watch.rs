@@ -101,11 +101,7 @@ impl ScanThenWatch {
         watch.close_stream();
         self.watch = Some(watch);
         let local_zone = self.client.zone();
-        self.scan = Some(Scan::in_zone(
-            self.client.clone(),
-            self.query.clone(),
-            local_zone,
-        ));
+        self.scan = Some(Scan::in_zone(&self.client, self.query.clone(), local_zone));
         Ok(())
     }
 

@@ -128,16 +128,17 @@ pub(crate) const DATA_FRAME_BYTES_MAX: usize = 128 << 10;
 /// and takes 50 ms at 5 Mbit/s.
 pub(crate) const CHUNK_BYTES_MAX: usize = 32 << 10;
 
-/// The HTTP/2 flow-control window of a gRPC connection. 8 MiB sustains 60 MB/s at a round-trip time
+/// The HTTP/2 flow-control window of a gRPC stream. 8 MiB sustains 60 MB/s at a round-trip time
 /// of 140 ms.
 pub const WINDOW_BYTES: u32 = 8 << 20;
 
 /// The flow-control window of a proxied response, which the proxying node buffers for a client that does not read.
 pub(crate) const PROXY_STREAM_WINDOW_BYTES: u32 = 1 << 20;
 
-/// The flow-control window of the connection that all proxied calls to one node share. It is many times that of a
-/// stream, so that stalled clients do not block the others.
-pub const PROXY_CONNECTION_WINDOW_BYTES: u32 = 512 << 20;
+/// The flow-control window of a connection that several streams share. It is many times that of a stream, so that stalled
+/// streams do not block the others. h2 also closes a connection whose unread frames cost more than half of it, at 256 bytes
+/// each. Under backpressure, a stream's whole window may be unread, in frames of one small message.
+pub const CONNECTION_WINDOW_BYTES: u32 = 512 << 20;
 
 /// How long a proxied stream continues after its connection has started to close, so that pending replies arrive.
 pub(crate) const PROXY_CLOSE_DELAY: Duration = Duration::from_millis(500);

@@ -243,7 +243,7 @@ async fn serve_store(
     tls: &Arc<NodeTls>,
     max_connections: ConnectionLimits,
 ) -> Result<AfterStop, RunError> {
-    let listeners = BoundListeners::bind(config, max_connections, tls).await?;
+    let listeners = BoundListeners::bind(config, max_connections, tls)?;
     let node = RunningNode::start(config, Arc::clone(engine), tls).await?;
     let _stored_time = monitors::stored_time::spawn(dir.time_file(), &node.calls.cluster);
     let _certificates = tls.spawn_reloader();
@@ -286,7 +286,7 @@ async fn serve_store(
 }
 
 impl BoundListeners {
-    async fn bind(
+    fn bind(
         config: &NodeConfig,
         max_connections: ConnectionLimits,
         tls: &Arc<NodeTls>,
@@ -296,29 +296,28 @@ impl BoundListeners {
         } else {
             let acceptor = Acceptor::new(tls, AppProtocol::Http1);
             let addresses = &config.listen_metrics;
-            Some(bind("metrics", addresses, (SCRAPERS_MAX, 0), acceptor).await?)
+            Some(bind("metrics", addresses, (SCRAPERS_MAX, 0), acceptor)?)
         };
         let limits = (max_connections.clients, EXCESS_CONNECTIONS_MAX);
         let grpc = Acceptor::new(tls, AppProtocol::Http2);
-        let clients = bind("kv.v1", &config.listen, limits, grpc).await?;
+        let clients = bind("kv.v1", &config.listen, limits, grpc)?;
         let redis = if config.listen_redis.is_empty() {
             None
         } else {
             let acceptor = Acceptor::new(tls, AppProtocol::NoAlpn);
-            let listener = bind("redis", &config.listen_redis, limits, acceptor).await?;
+            let listener = bind("redis", &config.listen_redis, limits, acceptor)?;
             Some(listener.share_limits_with(&clients))
         };
         Ok(Self {
             clients,
             redis,
-            console: bind_console(config, tls).await?,
+            console: bind_console(config, tls)?,
             peers: bind(
                 "peer.v1",
                 &config.listen_peer,
                 (max_connections.links.max(PEER_CONNECTIONS_MIN), 0),
                 Acceptor::new(tls, AppProtocol::Http2OrFramed),
-            )
-            .await?,
+            )?,
             metrics,
         })
     }
@@ -326,7 +325,7 @@ impl BoundListeners {
 
 /// Binds the console's listener. If the address is the default and cannot be bound, the node starts
 /// without a console instead of failing.
-async fn bind_console(
+fn bind_console(
     config: &NodeConfig,
     tls: &Arc<NodeTls>,
 ) -> Result<Option<LimitedListener>, RunError> {
@@ -335,7 +334,7 @@ async fn bind_console(
         return Ok(None);
     }
     let acceptor = Acceptor::new(tls, AppProtocol::Http1);
-    match bind("console", addresses, (CONSOLE_CONNECTIONS_MAX, 0), acceptor).await {
+    match bind("console", addresses, (CONSOLE_CONNECTIONS_MAX, 0), acceptor) {
         Ok(listener) => Ok(Some(listener)),
         Err(error) if *is_explicit => Err(error),
         Err(error) => {
@@ -350,7 +349,7 @@ async fn bind_console(
 /// Listens on each of `addresses` that is available on this machine. The others are skipped,
 /// because a host name may also resolve to other machines, or to an address family that is disabled
 /// here.
-async fn bind(
+fn bind(
     service: &'static str,
     addresses: &[SocketAddr],
     limits: (usize, usize),
@@ -358,7 +357,7 @@ async fn bind(
 ) -> Result<LimitedListener, RunError> {
     let (mut listeners, mut skipped) = (Vec::new(), Vec::new());
     for address in addresses.iter().copied() {
-        match listen_on(address).await {
+        match listen_on(address) {
             Ok(listener) => listeners.push(listener),
             Err(source) => {
                 let fatal = [ErrorKind::AddrInUse, ErrorKind::PermissionDenied];

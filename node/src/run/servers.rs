@@ -15,7 +15,7 @@ use meridian_node_server::connections::{
 use meridian_node_server::console::{self, Console};
 use meridian_node_server::exporter::{self, Scraper};
 use meridian_node_server::limits::{
-    LINK_MESSAGE_BYTES_MAX, PROXY_CONNECTION_WINDOW_BYTES, REQUEST_BYTES_MAX, RESPONSE_BYTES_MAX,
+    CONNECTION_WINDOW_BYTES, LINK_MESSAGE_BYTES_MAX, REQUEST_BYTES_MAX, RESPONSE_BYTES_MAX,
     WINDOW_BYTES,
 };
 use meridian_node_server::links::{RedisHandler, StatusProvider};
@@ -24,7 +24,7 @@ use meridian_node_server::monitors::grpc_health::{LIVE, READY_SERVICES, set_heal
 use meridian_node_server::peer_service::PeerService;
 use meridian_node_server::service::diagnostics::DiagnosticsService;
 use meridian_node_server::service::{
-    AdminService, CallProxy, KvService, Metered, ReadersService, StorageHandle,
+    AdminService, CallProxy, KvService, Metered, ReadersService, StorageHandle, rate_limited,
 };
 use meridian_proto::admin::v1::admin_server::AdminServer;
 use meridian_proto::admin::v1::backups_server::BackupsServer;
@@ -217,11 +217,11 @@ fn client_services(
         .max_decoding_message_size(REQUEST_BYTES_MAX)
         .max_encoding_message_size(RESPONSE_BYTES_MAX);
     let services = Routes::new(InterceptedService::new(
-        Metered::new(kv, &node.calls.usage, &node.client_buffers),
+        Metered::new(kv, &node.client_buffers),
         reject_if_over_limit,
     ))
     .add_service(InterceptedService::new(
-        Metered::new(readers, &node.calls.usage, &node.client_buffers),
+        Metered::new(readers, &node.client_buffers),
         reject_if_over_limit,
     ))
     .add_service(AdminServer::new(admin.clone()))
@@ -234,7 +234,7 @@ fn client_services(
         config, scraper,
     )))
     .add_service(health_service);
-    (health, services)
+    (health, rate_limited(services, &node.calls.usage))
 }
 
 fn client_server(
@@ -295,9 +295,7 @@ fn peer_server(
     let peer = PeerServer::new(links).max_decoding_message_size(LINK_MESSAGE_BYTES_MAX);
     tokio::spawn(serve(
         listener,
-        server_builder(access)
-            .initial_connection_window_size(PROXY_CONNECTION_WINDOW_BYTES)
-            .add_routes(proxy.peer_routes().add_service(peer)),
+        server_builder(access).add_routes(proxy.peer_routes().add_service(peer)),
         Some(framed),
         shutdown,
     ))
@@ -324,7 +322,7 @@ fn server_builder(access: &AccessLayer) -> Server<Stack<AccessLayer, Identity>> 
         .http2_keepalive_interval(Some(KEEPALIVE))
         .http2_keepalive_timeout(Some(KEEPALIVE))
         .initial_stream_window_size(WINDOW_BYTES)
-        .initial_connection_window_size(WINDOW_BYTES)
+        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
 }
 
 fn log_server_error(what: &'static str, error: Option<impl std::error::Error>) {

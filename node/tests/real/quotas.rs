@@ -234,6 +234,9 @@ async fn rate_limit_applies_to_one_user_on_every_protocol_until_it_is_removed() 
     assert_eq!(redis.call(&["auth", "alice", PASSWORD]), "+OK");
     let reply = redis.request("set k changed");
     assert!(reply.starts_with("-RATELIMITED"), "{reply}");
+    let reply = redis.call(&["script", "load", "return 1"]);
+    assert!(reply.starts_with("-RATELIMITED"), "{reply}");
+    redis.expect("ping", "+PONG").await;
     let error = client
         .put("k", "changed", &WriteOptions::default())
         .await
@@ -246,6 +249,44 @@ async fn rate_limit_applies_to_one_user_on_every_protocol_until_it_is_removed() 
 
     operator.set_rate_limit(limit(0)).await.unwrap();
     redis.expect("get k", "v").await;
+}
+
+#[tokio::test]
+async fn calls_of_several_requests_wait_for_the_rate_limit() {
+    let cluster = Cluster::start(&[1], &[]);
+    create_alice(&cluster, &["writer"], PASSWORD).await;
+    cluster.put_until_acknowledged(0, "k", "v").await;
+    let builder = Client::builder()
+        .endpoints([format!("{}:7400", cluster.nodes[0].ip)])
+        .user("alice", PASSWORD);
+    let client = builder.timeout(TIMEOUT).connect().await.unwrap();
+    let limit = pb::RateLimitRequest {
+        user: "alice".into(),
+        per_second: 20,
+    };
+    usage(&cluster, 0)
+        .await
+        .set_rate_limit(limit)
+        .await
+        .unwrap();
+    let options = WriteOptions::default();
+    while client.put("k", "v", &options).await.is_ok() {}
+
+    let writes = (0..40).map(|key| meridian_client::Write::Put {
+        key: key.to_string().into(),
+        value: "v".into(),
+        options: options.clone(),
+    });
+    for result in client.batch_write(writes.collect()).await {
+        result.unwrap();
+    }
+
+    let mut scan = client.scan(meridian_client::ScanQuery::default());
+    let mut keys = 0;
+    while let Some(page) = scan.next_entries().await.unwrap() {
+        keys += page.len();
+    }
+    assert_eq!(keys, 41);
 }
 
 #[tokio::test]

@@ -40,7 +40,11 @@ async fn wait_for_zone(
     zone: &str,
 ) -> Result<(), Error> {
     let remote = settings.builder().zone(zone).stay_in_zone();
-    let remote = remote.connect().await?.keyspace(keyspace);
+    let remote = remote
+        .connect()
+        .await?
+        .keyspace(keyspace)
+        .waiting_for_rate_limit();
     let token =
         fetch_session_token(&remote, ReadLevel::Linearizable, SessionToken::begin()).await?;
     let deadline = Instant::now() + CATCH_UP_TIMEOUT;

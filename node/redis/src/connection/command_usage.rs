@@ -24,8 +24,14 @@ pub(super) struct CommandSummary<'a> {
     pub(super) started: Instant,
 }
 
-/// Returns whether a command accesses data. Only those are limited and sampled. The commands of a
-/// transaction count as they are queued, because a rejected `EXEC` would leave the connection inside `MULTI`.
+/// The commands that do not count toward a rate limit: those that set up, test or end a connection, and those that
+/// enclose a transaction. Its commands count as they are queued, because a rejected `EXEC` would leave the connection
+/// inside `MULTI`.
+const EXEMPT_COMMANDS: [&str; 10] = [
+    "AUTH", "HELLO", "SELECT", "PING", "RESET", "QUIT", "MULTI", "EXEC", "DISCARD", "UNWATCH",
+];
+
+/// Returns whether a command accesses data. Only those are sampled.
 fn accesses_data(name: &[u8]) -> bool {
     use StandaloneCommand::{Dbsize, Flushall, Flushdb, Keys, Scan, Siblings};
 
@@ -49,7 +55,12 @@ impl RedisSession {
         name: &[u8],
     ) -> Result<Option<Arc<RateLimit>>, Reply> {
         let limits = &self.frontend.service.calls.usage.rate_limits;
-        let Some(limit) = limits.of(&self.principal).filter(|_| accesses_data(name)) else {
+        let is_exempt = || {
+            EXEMPT_COMMANDS
+                .iter()
+                .any(|exempt| name.eq_ignore_ascii_case(exempt.as_bytes()))
+        };
+        let Some(limit) = limits.of(&self.principal).filter(|_| !is_exempt()) else {
             return Ok(None);
         };
 

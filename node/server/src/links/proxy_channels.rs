@@ -12,7 +12,7 @@ use super::Links;
 use super::connect::{endpoint, is_plain_text_peer};
 use super::peer_address::PeerAddress;
 use crate::connections::tls::NodeTls;
-use crate::limits::{PROXY_CONNECTION_WINDOW_BYTES, PROXY_STREAM_WINDOW_BYTES};
+use crate::limits::{CONNECTION_WINDOW_BYTES, PROXY_STREAM_WINDOW_BYTES};
 
 /// The channel to each node by name, with its peer address.
 #[derive(Debug, Default)]
@@ -68,6 +68,6 @@ fn open(peer: &PeerAddress, tls: &NodeTls) -> Result<Channel, String> {
     let endpoint = endpoint(&peer.peer_addr).map_err(|status| status.message().to_owned())?;
     Ok(endpoint
         .initial_stream_window_size(PROXY_STREAM_WINDOW_BYTES)
-        .initial_connection_window_size(PROXY_CONNECTION_WINDOW_BYTES)
+        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .connect_with_connector_lazy(connector(connect)))
 }

@@ -69,7 +69,7 @@ impl ClientBuffers {
         })
     }
 
-    /// Opens an account. Cancelling `eviction` must close the client's connection.
+    /// Opens an account. Cancelling `eviction` must close the client's connection, or end its proxied call.
     pub fn open_account(self: &Arc<Self>, eviction: CancellationToken) -> Arc<BufferAccount> {
         let account = Arc::new(BufferAccount {
             buffers: Arc::clone(self),
@@ -80,6 +80,11 @@ impl ClientBuffers {
         });
         self.accounts().insert(account.id, Arc::downgrade(&account));
         account
+    }
+
+    /// Returns the size of the budget.
+    pub const fn limit(&self) -> usize {
+        self.limit
     }
 
     /// Returns the bytes that all accounts hold together.

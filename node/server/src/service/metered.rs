@@ -1,5 +1,5 @@
-//! The middleware of the `Kv` and `Readers` services that accounts for each call: it applies the user's rate
-//! limit, names the client for the usage reports, and counts the memory of the request and the response.
+//! The middleware of the `Kv` and `Readers` services that accounts for each call: it names the client for the usage
+//! reports, and counts the memory of the request and the response.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -9,44 +9,28 @@ use futures::future::BoxFuture;
 use http::{Request, Response};
 use meridian_proto::trace::{TRACEPARENT_KEY, trace_id};
 use tonic::body::Body;
-use tonic::metadata::MetadataMap;
 use tonic::server::NamedService;
 use tower::Service;
 
 use super::request_body::RequestMessages;
-use super::{deadline, response_body};
+use super::response_body;
 use crate::access::{Principal, RemoteInfo};
 use crate::api_error::ApiError;
-use crate::limits::DEADLINE_DEFAULT;
 use crate::memory::ClientBuffers;
-use crate::usage::{NodeUsage, RequestSource};
-
-/// The methods that do not count toward a rate limit. `Operate` counts each operation instead. The others keep
-/// or release what a client already has, so a busy user loses no lock, snapshot or cache.
-const UNLIMITED_METHODS: [&str; 7] = [
-    "Hello",
-    "Operate",
-    "LeaseRenew",
-    "LeaseEnd",
-    "ViewClose",
-    "PartsKeep",
-    "Touched",
-];
+use crate::usage::RequestSource;
 
 /// A gRPC service whose calls are accounted for. The access layer must have authenticated them.
 #[derive(Clone, Debug)]
 pub struct Metered<S> {
     service: S,
-    usage: Arc<NodeUsage>,
     client_buffers: Arc<ClientBuffers>,
 }
 
 impl<S> Metered<S> {
     /// Wraps `service`.
-    pub fn new(service: S, usage: &Arc<NodeUsage>, client_buffers: &Arc<ClientBuffers>) -> Self {
+    pub fn new(service: S, client_buffers: &Arc<ClientBuffers>) -> Self {
         Self {
             service,
-            usage: Arc::clone(usage),
             client_buffers: Arc::clone(client_buffers),
         }
     }
@@ -78,20 +62,7 @@ where
             return Box::pin(async { Ok(ApiError::login_failed().to_status().into_http()) });
         };
 
-        let method = request.uri().path().rsplit('/').next().unwrap_or_default();
-        let is_operate = method == "Operate";
-        if let Some(limit) = self.usage.rate_limits.of(principal)
-            && !UNLIMITED_METHODS.contains(&method)
-            && limit.take(1) == 0
-        {
-            let timeout = deadline::from_header(
-                &MetadataMap::from_headers(request.headers().clone()),
-                DEADLINE_DEFAULT,
-            );
-            return Box::pin(
-                async move { Ok(limit.reject(1, timeout).await.to_status().into_http()) },
-            );
-        }
+        let is_operate = request.uri().path().ends_with("/Operate");
 
         // W3C Trace Context requires that a malformed header is ignored.
         let trace = request

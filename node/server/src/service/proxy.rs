@@ -17,11 +17,13 @@ use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_proto::proxy::{
     CLUSTER_ID_KEY, DELIVERED_KEY, METHOD_KEY, NODE_KEY, PATH, REFUSED_KEY,
 };
+use tokio_util::sync::CancellationToken;
 use tonic::body::Body;
 use tonic::service::Routes;
 use tonic::{ConnectError, Status};
 use tower::ServiceExt as _;
 
+use super::evictable::{eviction_status, until_evicted};
 use crate::access::{AccessLayer, InProcessChannel, Principal, ProxiedCaller, RemoteInfo};
 use crate::connections::tls::NodeTls;
 use crate::connections::wait_for_shutdown;
@@ -116,12 +118,24 @@ impl CallProxy {
         }
 
         let caller = ProxiedCaller::read_from(request.headers())?;
-        let (principal, remote) = caller.resolve(
+        let (principal, mut remote) = caller.resolve(
             remote,
             &self.access.directory,
             self.tls.mode.accepts_plain_text(),
         );
-        self.serve_here(request, principal, remote).await
+
+        let eviction = CancellationToken::new();
+        remote.eviction = eviction.clone();
+        let served = eviction.run_until_cancelled(self.serve_here(request, principal, remote));
+        let response = served
+            .await
+            .unwrap_or_else(|| Ok(eviction_status().into_http()))?;
+
+        // A response without a body has its status in the headers, which must end the stream.
+        if http_body::Body::is_end_stream(response.body()) {
+            return Ok(response);
+        }
+        Ok(response.map(|body| until_evicted(body, eviction)))
     }
 
     /// Returns whether a call is for this node. Fails if it is for another cluster.

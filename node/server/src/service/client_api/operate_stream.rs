@@ -30,7 +30,7 @@ use crate::convert::request_scope::RequestScope;
 use crate::convert::transactions::ShardComparisons;
 use crate::core_client::CoreCall;
 use crate::cores::ResponseQueue;
-use crate::limits::{BATCH_OPERATIONS_MAX, STREAM_IN_FLIGHT_MAX};
+use crate::limits::{BATCH_OPERATIONS_MAX, STREAM_IN_FLIGHT_MAX, WINDOW_BYTES};
 use crate::memory::{BufferAccount, BufferCharge};
 use crate::service::keyspace_lookup::find_scope;
 use crate::service::request_body::RequestMessages;
@@ -104,6 +104,8 @@ impl OperateState {
 
     async fn wait_for_capacity(&self) {
         while self.in_flight.load(Ordering::Relaxed) >= STREAM_IN_FLIGHT_MAX {
+            // The client may fill the stream's window meanwhile.
+            let _charge = self.account.charge(WINDOW_BYTES as usize);
             self.capacity_freed.notified().await;
         }
     }
