@@ -119,6 +119,12 @@ pub(crate) const REDIS_COMPARED_OPS_BYTES_MAX: usize = 128 << 10;
 /// its memory budget is checked.
 pub(crate) const REDIS_READ_BATCH_BYTES_MAX: usize = 8 << 20;
 
+/// Minimum budget for the data that one command reads or returns. A node's budget is that of its client buffers.
+pub(crate) const REDIS_COMMAND_MEMORY_MIN: usize = 64 << 20;
+
+/// The memory that a decoded member takes in addition to its encoded size.
+pub(crate) const REDIS_MEMBER_OVERHEAD_BYTES: usize = 96;
+
 /// Maximum length of a glob pattern, which fits the longest key with every byte escaped. Matching
 /// takes time proportional to the pattern's length times the key's.
 pub(crate) const REDIS_PATTERN_BYTES_MAX: usize = 8192;

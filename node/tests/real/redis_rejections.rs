@@ -32,6 +32,10 @@ async fn rejections_reach_the_status_and_the_log_but_errors_of_redis_do_not() {
         assert!(client.request(command).starts_with('-'), "{command}");
     }
     client.call(&["eval", "return redis.error_reply('ERR mine (MINE)')", "0"]);
+    for own_error in ["CONFLICT secret", "ERR secret (SCRIPT_LIMIT)"] {
+        let reply = client.call(&["eval", "return redis.error_reply(ARGV[1])", "0", own_error]);
+        assert_eq!(reply, format!("-{own_error}"));
+    }
     assert_eq!(reported(&cluster).await, [""; 0]);
 
     for command in [

@@ -17,6 +17,7 @@
 mod hash_pages;
 pub(super) mod last_write;
 mod members;
+mod memory_budget;
 mod reorder_buffer;
 mod retries;
 pub(super) mod scan;
@@ -43,6 +44,7 @@ use crate::limits::{
 };
 use crate::protocol::errors;
 use crate::protocol::reply::Reply;
+pub(crate) use memory_budget::{check_memory, memory_budget};
 use reorder_buffer::ResultReorderBuffer;
 use retries::{OperationRetries, retry_delay};
 

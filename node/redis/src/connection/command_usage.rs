@@ -175,6 +175,9 @@ fn outcome(reply: &Reply) -> &'static str {
         "UNKNOWN",
         "WRONGTYPE",
     ];
+    if matches!(reply, Reply::ScriptError(_)) {
+        return "ERR";
+    }
     let Reply::Error(message) = reply else {
         return "ok";
     };

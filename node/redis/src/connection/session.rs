@@ -458,6 +458,8 @@ impl RedisSession {
             let result =
                 result.map_err(|error| key_chunks::chunk_error(name, replies.len(), error))?;
             replies.extend(result.into_iter().flatten());
+            let bytes = replies.iter().map(Reply::payload_bytes).sum();
+            crate::backend::check_memory(&self.frontend.service, bytes)?;
         }
         Ok(key_chunks::merge_replies(replies))
     }

@@ -23,6 +23,8 @@ pub(crate) enum Reply {
     ScriptStatus(String),
     /// An error. Its first word is the error code, and clients map some codes to exception classes.
     Error(String),
+    /// An error whose text comes from a script. It may contain user data, and its code means nothing to the node.
+    ScriptError(String),
     Number(i64),
     Bulk(Bytes),
     /// Human-readable text: a verbatim string in RESP3, and a bulk string in RESP2.
@@ -53,6 +55,34 @@ pub(crate) enum Reply {
 }
 
 impl Reply {
+    /// Returns the size of the values in the reply. Encoding copies each of them, even if they share one buffer.
+    pub(crate) fn payload_bytes(&self) -> usize {
+        match self {
+            Self::Bulk(value) | Self::Verbatim(value) | Self::Encoded(value) => value.len(),
+            Self::List(items)
+            | Self::Push(items)
+            | Self::Pairs(items)
+            | Self::PairList(items)
+            | Self::Set(items) => items.iter().map(Self::payload_bytes).sum(),
+            Self::Fields(fields) => fields
+                .iter()
+                .map(|(name, value)| name.len() + value.len())
+                .sum(),
+            Self::Status(_)
+            | Self::ScriptStatus(_)
+            | Self::Error(_)
+            | Self::ScriptError(_)
+            | Self::Number(_)
+            | Self::Text(_)
+            | Self::Null
+            | Self::NullArray
+            | Self::Boolean(_)
+            | Self::Double(_)
+            | Self::BigNumber(_)
+            | Self::Map(_) => 0,
+        }
+    }
+
     pub(crate) const OK: Self = Self::Status("OK");
 
     pub(crate) fn error(message: impl Into<String>) -> Self {
@@ -84,7 +114,9 @@ impl Reply {
             Self::Status(status) => write_line(out, '+', status),
             Self::ScriptStatus(status) => write_line(out, '+', status.replace(['\r', '\n'], " ")),
             // The client would parse the text after a line break as the next reply.
-            Self::Error(message) => write_line(out, '-', message.replace(['\r', '\n'], " ")),
+            Self::Error(message) | Self::ScriptError(message) => {
+                write_line(out, '-', message.replace(['\r', '\n'], " "));
+            }
             Self::Number(number) => write_line(out, ':', number),
             Self::Bulk(bytes) => write_bulk(out, '$', bytes),
             Self::Text(text) if is_resp3 => write_bulk(out, '=', &format!("txt:{text}").into()),

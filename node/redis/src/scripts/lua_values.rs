@@ -46,7 +46,7 @@ pub(super) fn reply_to_lua(lua: &Lua, run: &ScriptRun, reply: Reply) -> mlua::Re
     match reply {
         Reply::Status(status) => wrap_in_table("ok", status.to_owned()),
         Reply::ScriptStatus(status) => wrap_in_table("ok", status),
-        Reply::Error(message) => wrap_in_table("err", message),
+        Reply::Error(message) | Reply::ScriptError(message) => wrap_in_table("err", message),
         Reply::Number(number) => Ok(Value::Number(number as f64)),
         Reply::Boolean(flag) => Ok(Value::Boolean(flag)),
         Reply::Bulk(bytes) | Reply::Verbatim(bytes) | Reply::Encoded(bytes) => {

@@ -38,6 +38,9 @@ fn redis_table(lua: &Lua, run: &Rc<ScriptRun>) -> mlua::Result<Table> {
         call_run.check_after_command();
         call_run.limit_heap(lua)?;
         let has_failed = matches!(reply, Reply::Error(_));
+        if let Reply::Error(message) = &reply {
+            call_run.command_error.replace(Some(message.clone()));
+        }
         Ok((has_failed, lua_values::reply_to_lua(lua, &call_run, reply)?))
     };
     redis.raw_set("ask", lua.create_function(call)?)?;

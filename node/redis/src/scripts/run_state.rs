@@ -27,6 +27,8 @@ pub(super) struct ScriptRun {
     /// The error message of the script's most recent call to a command that Meridian does not
     /// support in scripts, although Redis might.
     pub(super) unsupported: RefCell<Option<String>>,
+    /// The error of the last command that failed.
+    pub(super) command_error: RefCell<Option<String>>,
     started_at: Instant,
     deadline: Cell<Instant>,
     steps: Cell<u64>,
@@ -44,6 +46,7 @@ impl ScriptRun {
             is_read_only,
             is_resp3: Cell::new(false),
             unsupported: RefCell::new(None),
+            command_error: RefCell::new(None),
             started_at: Instant::now(),
             deadline: Cell::new(deadline),
             steps: Cell::new(0),
@@ -152,7 +155,23 @@ impl ScriptRun {
         {
             overlay.abort_error = Some(error);
         }
-        (overlay, reply)
+        (overlay, self.attribute_error(reply))
+    }
+
+    /// Marks an error as the script's own, unless the script only passes on that of a command.
+    fn attribute_error(&self, reply: Reply) -> Reply {
+        let Reply::Error(message) = reply else {
+            return reply;
+        };
+        let added = self
+            .command_error
+            .take()
+            .and_then(|error| message.strip_prefix(&error));
+        if added.is_some_and(|added| added.is_empty() || added.starts_with(" script: ")) {
+            Reply::Error(message)
+        } else {
+            Reply::ScriptError(message)
+        }
     }
 }
 

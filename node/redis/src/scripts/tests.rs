@@ -71,7 +71,7 @@ fn expect(cases: &[(&str, Reply)]) {
 #[track_caller]
 fn expect_error(cases: &[(&str, &str)]) {
     for (text, expected) in cases {
-        let Reply::Error(message) = run(text) else {
+        let (Reply::Error(message) | Reply::ScriptError(message)) = run(text) else {
             panic!("{text} is answered")
         };
         assert!(message.contains(expected), "{text}: {message}");
@@ -103,8 +103,14 @@ fn lua_values_convert_to_replies_as_in_redis() {
             "return redis.status_reply('FINE')",
             Reply::ScriptStatus("FINE".to_owned()),
         ),
-        ("return {err = 'LATE it is'}", Reply::error("LATE it is")),
-        ("return redis.error_reply('late')", Reply::error("ERR late")),
+        (
+            "return {err = 'LATE it is'}",
+            Reply::ScriptError("LATE it is".into()),
+        ),
+        (
+            "return redis.error_reply('late')",
+            Reply::ScriptError("ERR late".into()),
+        ),
         (
             "return {KEYS[1], ARGV[2], #KEYS}",
             list(&[text("a"), text("t"), Reply::Number(2)]),

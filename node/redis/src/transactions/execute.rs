@@ -262,6 +262,10 @@ impl OptimisticTransaction<'_> {
                 if let Some(error) = execution.overlay.abort_error.take() {
                     return Err(error);
                 }
+                crate::backend::check_memory(
+                    self.backend.service,
+                    execution.replies.iter().map(Reply::payload_bytes).sum(),
+                )?;
                 if self.persistence == Persistence::WithoutCommit {
                     return Ok(Attempt::Ended(TxnProgress::Stopped));
                 }
@@ -282,13 +286,9 @@ impl OptimisticTransaction<'_> {
     async fn read_keys(&self, read_set: &mut ReadSet, to_read: &KeysToRead) -> Result<(), Reply> {
         let with_values: Vec<Bytes> = to_read.with_values.iter().cloned().collect();
         read_set.request_fields(&to_read.fields);
-        if self.has_script {
-            read_set
-                .read_script_values(self.backend, &with_values)
-                .await?;
-        } else {
-            read_set.read_values(self.backend, &with_values).await?;
-        }
+        read_set
+            .read_values(self.backend, &with_values, self.has_script)
+            .await?;
         read_set
             .read_metadata(self.backend, to_read.all.iter())
             .await

@@ -157,7 +157,12 @@ fn outcome_from_wire(
             WireReply::Null(_) => Reply::Null,
             WireReply::Number(number) => Reply::Number(number),
             WireReply::Error(message) => Reply::Error(message),
-            WireReply::Encoded(bytes) => Reply::Encoded(bytes),
+            WireReply::Encoded(bytes) => match bytes.strip_prefix(b"-") {
+                Some(line) => Reply::ScriptError(
+                    String::from_utf8_lossy(line.strip_suffix(b"\r\n")?).into_owned(),
+                ),
+                None => Reply::Encoded(bytes),
+            },
         }),
     };
     let replies: Option<Vec<Reply>> = steps.iter().map(reply).collect();

@@ -1,8 +1,8 @@
 //! The keys that one attempt of a transaction has read, each with its version stamp: an opaque
 //! token with which the commit detects whether the key has changed.
 //!
-//! A key's value is read only if a command needs it. For scripts, values are read in batches of
-//! bounded size.
+//! A key's value is read only if a command needs it. Values are read in batches of bounded size, and the
+//! memory budget is checked after each.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use meridian_core::catalog::feature_level::FeatureLevel;
-use meridian_core::limits::VALUE_SIZE_BYTES_MAX;
+use meridian_core::limits::{FIELD_READ_BYTES_MAX, VALUE_SIZE_BYTES_MAX};
 use meridian_core::reads::metadata::omitted_length;
 use meridian_node_server::api_error::ApiError;
 use meridian_node_server::limits::REDIS_SCRIPT_MEMORY_MAX;
@@ -18,8 +18,8 @@ use meridian_node_server::service::{ShardOp, WireResponse};
 use meridian_proto::kv::v1 as kv;
 
 use super::injected_bugs::INJECTED_BUGS;
-use crate::backend::{KeyspaceClient, OpResult};
-use crate::limits::REDIS_READ_BATCH_BYTES_MAX;
+use crate::backend::{KeyspaceClient, OpResult, check_memory, memory_budget};
+use crate::limits::{REDIS_MEMBER_OVERHEAD_BYTES, REDIS_READ_BATCH_BYTES_MAX};
 use crate::overlay::{FieldRequest, RedisValue, StoredValue};
 use crate::protocol::errors;
 use crate::protocol::reply::Reply;
@@ -140,7 +140,7 @@ impl ReadSet {
     }
 
     /// Reads `keys` concurrently, including their values and the requested fields.
-    pub(super) async fn read_values(
+    async fn read_batch(
         &mut self,
         backend: &KeyspaceClient<'_>,
         keys: &[Bytes],
@@ -198,65 +198,92 @@ impl ReadSet {
             }
             self.entries.insert(key.clone(), (stored, stamp));
             if is_large {
-                self.check_memory()?;
+                self.check_memory(backend, true)?;
             }
-        }
-        if self.member_results.is_empty() {
-            return Ok(());
-        }
-        self.check_memory()
-    }
-
-    fn check_memory(&self) -> Result<(), Reply> {
-        let bytes: usize = self
-            .entries
-            .values()
-            .map(|(stored, _)| stored.size_bytes())
-            .chain(
-                self.member_results
-                    .values()
-                    .flat_map(|(_, results)| results.iter())
-                    .map(prost::Message::encoded_len),
-            )
-            .sum();
-        if bytes > REDIS_SCRIPT_MEMORY_MAX {
-            return Err(errors::script_limit(errors::script_memory()));
         }
         Ok(())
     }
 
-    /// Reads the values of `keys` for a script, in batches. Fails as soon as the values exceed the
-    /// script's memory limit.
-    pub(super) async fn read_script_values(
+    /// Checks what has been read against the node's budget for one command, and against that of scripts if `is_strict`.
+    fn check_memory(&self, backend: &KeyspaceClient<'_>, is_strict: bool) -> Result<(), Reply> {
+        let results = self
+            .member_results
+            .values()
+            .flat_map(|(_, results)| results.iter());
+        let values = self.entries.values().map(|(stored, _)| stored.size_bytes());
+        let bytes: usize = values
+            .chain(results.clone().map(prost::Message::encoded_len))
+            .sum();
+        if is_strict && bytes > REDIS_SCRIPT_MEMORY_MAX {
+            return Err(errors::script_limit(errors::script_memory()));
+        }
+
+        let members: usize = results.map(|result| result.members.len()).sum();
+        check_memory(
+            backend.service,
+            bytes + members * REDIS_MEMBER_OVERHEAD_BYTES,
+        )
+    }
+
+    /// Reads the values of `keys` and their requested fields, in batches. Fails as soon as they exceed the budget.
+    pub(super) async fn read_values(
         &mut self,
         backend: &KeyspaceClient<'_>,
         keys: &[Bytes],
+        is_script: bool,
     ) -> Result<(), Reply> {
-        if self.first_batch(keys).len() < keys.len() {
+        let batch_bytes = if is_script {
+            REDIS_READ_BATCH_BYTES_MAX
+        } else {
+            memory_budget(backend.service)
+        };
+        if self.fitting(keys, batch_bytes) < keys.len() {
             // Read the lengths first. Most values are small, so all of them usually fit into one
             // batch.
             self.read_metadata(backend, keys.iter()).await?;
         }
+
         let unread = keys.iter().filter(|key| self.unread_bytes(key).is_some());
         let mut unread: Vec<Bytes> = unread.cloned().collect();
         while !unread.is_empty() {
-            let batch: Vec<Bytes> = unread.drain(..self.first_batch(&unread).len()).collect();
-            self.read_values(backend, &batch).await?;
-            self.check_memory()?;
+            let count = self
+                .fitting(&unread, batch_bytes)
+                .min(self.fitting_collections(backend, &unread));
+            let batch: Vec<Bytes> = unread.drain(..count).collect();
+            self.read_batch(backend, &batch).await?;
+            self.check_memory(backend, is_script || !self.member_results.is_empty())?;
         }
         Ok(())
     }
 
-    /// Returns the longest prefix of `keys` whose unread values total at most
-    /// `REDIS_READ_BATCH_BYTES_MAX`, but at least one key.
+    /// Returns the longest prefix of `keys` that a script reads in one batch.
     pub(super) fn first_batch<'k>(&self, keys: &'k [Bytes]) -> &'k [Bytes] {
+        keys.get(..self.fitting(keys, REDIS_READ_BATCH_BYTES_MAX))
+            .unwrap_or(keys)
+    }
+
+    /// Returns the length of the longest prefix of `keys` whose unread values total at most `bytes_max`, but at least 1.
+    fn fitting(&self, keys: &[Bytes], bytes_max: usize) -> usize {
         let mut bytes = 0;
         let fits = |key: &&Bytes| {
             bytes += self.unread_bytes(key).unwrap_or(0);
-            bytes <= REDIS_READ_BATCH_BYTES_MAX
+            bytes <= bytes_max
         };
-        let count = keys.iter().take_while(fits).count();
-        keys.get(..count.max(1)).unwrap_or(keys)
+        keys.iter().take_while(fits).count().max(1)
+    }
+
+    /// Likewise for reads of members, whose size is unknown until they return.
+    fn fitting_collections(&self, backend: &KeyspaceClient<'_>, keys: &[Bytes]) -> usize {
+        let mut bytes = 0;
+        let fits = |key: &&Bytes| {
+            let has_members = self
+                .fields
+                .get(*key)
+                .is_some_and(|request| !request.ops.is_empty());
+            bytes += usize::from(has_members) * FIELD_READ_BYTES_MAX;
+            bytes <= memory_budget(backend.service) / 2
+        };
+        keys.iter().take_while(fits).count().max(1)
     }
 
     /// Reads those of `keys` that are not in this read set yet, omitting long values.
