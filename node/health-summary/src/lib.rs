@@ -28,6 +28,7 @@ mod catch_ups;
 mod client_impact;
 mod cluster_view;
 mod dead_nodes;
+mod dropped_packets;
 mod finding;
 mod format;
 mod node_problems;
@@ -76,6 +77,7 @@ impl HealthSummary {
     ) -> Self {
         let view = ClusterView::new(topology, statuses, now_ms);
         let mut findings = rejected_certificates::findings(&view);
+        findings.extend(dropped_packets::findings(&view));
         findings.extend(unreachable::findings(&view));
         findings.extend(quorum_recovery::findings(&view));
         findings.extend(witnesses::log_findings(&view));

@@ -565,6 +565,20 @@ fn keyspace_at_its_quota_is_named_once() {
 }
 
 #[test]
+fn path_that_drops_large_packets_is_named_before_the_link_that_it_cuts() {
+    let drop_to_b = |status: &mut pb::StatusResponse| {
+        let peers = status.peers.iter_mut().filter(|peer| peer.zone == "b");
+        peers.for_each(|peer| peer.drops_large_packets = true);
+    };
+    let cut = ClusterStatuses::healthy().partition("a", &["b"]);
+    let text = cut.with("a1", drop_to_b).summary(|_| {}).text;
+    assert!(
+        text.starts_with("The network between zones a and b carries small packets"),
+        "{text}"
+    );
+}
+
+#[test]
 fn rejected_certificate_is_named_instead_of_a_lost_zone_unless_only_one_node_objects() {
     let reject_a1 = |status: &mut pb::StatusResponse| {
         status.peers[0].certificate_problem = "has expired".into();

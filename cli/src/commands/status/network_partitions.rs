@@ -305,6 +305,7 @@ mod tests {
     fn status(zone: &str, unreachable: &[&str], backlogs: &[(&str, u64)]) -> wire::StatusResponse {
         let peer = |(zone, node): &(&str, &str)| wire::PeerStatus {
             certificate_problem: String::new(),
+            drops_large_packets: false,
             overdue: false,
             zone: (*zone).to_owned(),
             node: (*node).to_owned(),

@@ -26,6 +26,7 @@ pub(super) struct DeliveryTracker {
     base_ms: Option<u64>,
     delayed_since_ns: Option<u64>,
     saturated_until_ns: u64,
+    last_delivery_ns: u64,
 }
 
 impl DeliveryTracker {
@@ -56,7 +57,14 @@ impl DeliveryTracker {
         {
             self.saturated_until_ns = now_ns + SATURATED_FOR_MS * NS_PER_MS;
         }
+        self.last_delivery_ns = now_ns;
         self.forget_through(through);
+    }
+
+    /// Returns for how long messages have waited without any being delivered.
+    pub(super) fn stalled_ms(&self, now_ns: u64) -> u64 {
+        let since_delivery_ms = now_ns.saturating_sub(self.last_delivery_ns) / NS_PER_MS;
+        self.oldest_age_ms(now_ns).min(since_delivery_ms)
     }
 
     /// Forgets the messages that have left the queue, because their connection has closed.

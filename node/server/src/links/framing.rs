@@ -128,6 +128,7 @@ mod tests {
             bulk_delay_ms: 0,
             capped_zones: Vec::new(),
             disk_sync_us: None,
+            padding: Bytes::new(),
             clocks: Some(Clocks {
                 since_ms: u64::MAX,
                 agreed_ms: u64::MAX,

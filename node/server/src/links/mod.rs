@@ -30,6 +30,7 @@ mod framing;
 pub(crate) mod handshake;
 mod outgoing;
 mod pacing;
+mod path_check;
 pub(crate) mod peer_address;
 mod peer_rpc;
 mod peer_status;
@@ -125,6 +126,14 @@ impl Links {
     /// Returns the faults that are injected into the traffic between zones.
     pub(crate) fn faults(&self) -> &FaultInjector {
         &self.context.faults
+    }
+
+    /// Returns whether the path to `node` seems to drop large packets.
+    pub(crate) fn drops_large_packets(&self, node: NodeId) -> bool {
+        let outgoing = self.outgoing.read();
+        outgoing
+            .get(&node)
+            .is_some_and(|link| !link.is_connected() && link.path.drops_large_packets())
     }
 
     /// Returns the problem with the certificate of the peer `name`, or an empty string.

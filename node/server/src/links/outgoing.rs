@@ -35,6 +35,7 @@ use super::fault_injection::{FaultRule, apply_faults, new_rng};
 use super::framed_sender::FramedSender;
 use super::framed_writer::FramedWriter;
 use super::handshake::{PROTOCOL, grant_setting_to_wire};
+use super::path_check::{self, PathCheck};
 use super::peer_address::PeerAddress;
 use super::reconnect_policy::ReconnectPolicy;
 use super::send_queue::SendQueue;
@@ -68,6 +69,7 @@ pub(super) struct OutgoingLink {
     /// them cannot displace Raft and replication messages.
     pub(super) published: PubSubMailbox,
     framed: FramedSender,
+    pub(super) path: PathCheck,
     connected: AtomicBool,
     closed: AtomicBool,
     /// Notified when the peer opens a link to this node, to cut the reconnect backoff short.
@@ -88,6 +90,7 @@ impl OutgoingLink {
             queue: SendQueue::new(context.queue_bytes),
             published: PubSubMailbox::default(),
             framed: FramedSender::default(),
+            path: PathCheck::default(),
             connected: AtomicBool::new(false),
             closed: AtomicBool::new(false),
             peer_seen: Notify::new(),
@@ -178,11 +181,24 @@ impl OutgoingLink {
         let mut policy = ReconnectPolicy::new();
         while !self.closed.load(Ordering::Relaxed) {
             let address = policy.select_address(self.address());
+            while self.fault_rule(&address).blocked {
+                // Emulate a real network partition: make no connection that would reveal that the peer
+                // is up.
+                self.drop_queued();
+                tokio::time::sleep(BLOCKED_POLL_INTERVAL).await;
+            }
+
             let started = Instant::now();
             let Err(status) = self.connect_and_send(&address, &mut rng).await;
             *self.framed.lock().await = None;
             let was_connected = self.connected.swap(false, Ordering::Relaxed);
             self.record_rejection(&status);
+            if !was_connected && started.elapsed() >= CONNECT_TIMEOUT {
+                self.path
+                    .diagnose(address.name.clone(), address.peer_addr.clone());
+            } else {
+                self.path.clear();
+            }
             if let Some(suppressed) = self.log_limiter.allow() {
                 let (node, addr) = (&address.name, &address.peer_addr);
                 let (code, message) = (status.code(), status.message());
@@ -212,16 +228,14 @@ impl OutgoingLink {
         address: &PeerAddress,
         rng: &mut SmallRng,
     ) -> Result<std::convert::Infallible, Status> {
-        while self.fault_rule(address).blocked {
-            // Emulate a real network partition: make no connection that would reveal that the peer
-            // is up.
-            self.drop_queued();
-            tokio::time::sleep(BLOCKED_POLL_INTERVAL).await;
-        }
         let channel = connect(address, &self.context.tls).await?;
         let mut client = PeerClient::new(channel).max_encoding_message_size(LINK_MESSAGE_BYTES_MAX);
         let (frames, outgoing) = mpsc::channel(FRAME_BUFFER_LEN);
-        send(&frames, Body::Handshake(self.handshake())).await?;
+        let padded = Handshake {
+            padding: path_check::padding(&self.context),
+            ..self.handshake()
+        };
+        send(&frames, Body::Handshake(padded)).await?;
         let link = timeout(CONNECT_TIMEOUT, client.link(ReceiverStream::new(outgoing))).await;
         let mut responses = link.map_err(handshake_timeout)??.into_inner();
         let welcome = timeout(CONNECT_TIMEOUT, responses.message())
@@ -306,6 +320,20 @@ impl OutgoingLink {
             name: self.context.cluster.local.name.clone(),
             peer_addr: self.context.cluster.peer_addr(),
             clocks: Some(clocks::to_wire(clocks)),
+            padding: Bytes::new(),
+        }
+    }
+
+    /// Returns the padding that tests the path, if a data link has stalled.
+    fn padding_if_stalled(&self) -> Bytes {
+        let now_ns = self.context.cluster.clock.mono_ns();
+        let stalls = self
+            .data_links()
+            .map(|link| link.tracker().stalled_ms(now_ns));
+        if self.path.is_padding_due(now_ns, stalls.max().unwrap_or(0)) {
+            path_check::padding(&self.context)
+        } else {
+            Bytes::new()
         }
     }
 
@@ -342,6 +370,7 @@ impl OutgoingLink {
             } else {
                 Vec::new()
             },
+            padding: self.padding_if_stalled(),
             ..self.batch(Vec::new())
         }
     }

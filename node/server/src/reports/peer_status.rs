@@ -35,6 +35,7 @@ pub(crate) fn peer_statuses(calls: &CoreClient, catalog: &Catalog) -> Vec<pb::Pe
             zone: address.zone_name,
             node: address.name,
             connected,
+            drops_large_packets: calls.links.drops_large_packets(node),
             level: levels.get(&node).map(|level| level.0),
             overdue: calls.cluster.reachability.is_overdue(node),
             silent_ms: silent_ms(node),
