@@ -142,10 +142,14 @@ impl Client {
                 return Err(wrong_result_type());
             };
             let number = write.number.ok_or_else(|| {
-                Error::bad_response(
-                    "the map fields were updated, so do not repeat the update; only the number of changed fields is unknown, because \
-                     the response to the retried request does not include it",
-                )
+                Error::from(wire::Error {
+                    code: tonic::Code::Internal.into(),
+                    reason: crate::reason::RESULT_LOST.to_owned(),
+                    message: "an earlier attempt updated the map fields, so do not repeat the update; only the number of changed \
+                        fields is unknown".to_owned(),
+                    effect: wire::Effect::Applied.into(),
+                    ..wire::Error::default()
+                })
             })?;
             let written = Written::from_wire(key, write);
             self.update_session(&tokens, &written.session);

@@ -70,3 +70,32 @@ async fn retry_returns_the_first_result_or_reports_that_it_was_applied() {
         (reason::RESULT_LOST, Effect::Applied, false)
     );
 }
+
+#[tokio::test]
+async fn retry_of_field_puts_in_another_zone_succeeds_without_a_number() {
+    let cluster = Cluster::start(&[1, 1], &[]);
+    let request = kv::ChangeFieldsRequest {
+        keyspace: String::new(),
+        change_fields: Some(kv::ChangeFields {
+            key: "user".into(),
+            fields: vec![kv::FieldChange {
+                name: "city".into(),
+                change: Some(kv::field_change::Change::Put("Rome".into())),
+            }],
+            op_id: Some(op_id(&cluster, 1).await),
+            ..kv::ChangeFields::default()
+        }),
+    };
+    let send = async |node| {
+        let response = cluster.kv(node).await.change_fields(request.clone()).await;
+        response
+            .map(|written| written.into_inner().number)
+            .map_err(|status| Error::from_status(&status))
+    };
+
+    assert_eq!(eventually(async || send(0).await).await.unwrap(), Some(1));
+    cluster
+        .expect_local(1, "user", &[r#"{"city":"Rome"}"#])
+        .await;
+    assert_eq!(send(1).await.unwrap(), None);
+}

@@ -136,6 +136,7 @@ impl CoreClient {
             session: Bytes::new(),
             level: ReadLevel::Linearizable,
             all_versions: false,
+            needs_result: false,
             op_id: None,
             action_keys: None,
             member_ops: Vec::new(),

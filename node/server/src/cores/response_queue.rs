@@ -41,6 +41,8 @@ pub(crate) struct ResponseTicket {
     /// Whether the read returns all versions, including those that the keyspace's conflict policy
     /// hides.
     pub(crate) all_versions: bool,
+    /// Whether a retry of the write must fail if its first result is not stored.
+    pub(crate) needs_result: bool,
     pub(crate) op_id: Option<OpId>,
     /// If the request is a transaction, the keys that its actions read or write.
     pub(crate) action_keys: Option<Box<ActionKeys>>,

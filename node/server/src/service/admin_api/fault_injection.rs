@@ -1,6 +1,7 @@
 //! The RPCs that inject faults on links between zones. They validate the request, resolve zone
 //! names to ids, and pass the fault to the `FaultInjector`.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use az::SaturatingAs;
@@ -134,9 +135,13 @@ impl AdminService {
     }
 
     pub(super) fn list_faults(&self) -> Result<Vec<pb::Fault>, ApiError> {
-        let seed_of = |zone: ZoneId| self.seed_zones.iter().find(|seed| seed.id == zone);
-        let name =
-            |zone: ZoneId| seed_of(zone).map_or_else(|| zone.to_string(), |seed| seed.name.clone());
+        let zones = self.known_zones();
+        let name = |zone: ZoneId| {
+            zones
+                .get(&zone)
+                .cloned()
+                .unwrap_or_else(|| zone.to_string())
+        };
         let millis = |time: Duration| time.as_millis().saturating_as::<u64>();
         // Round a remaining time below one millisecond up to 1, because 0 means that the fault
         // never expires.
@@ -178,17 +183,31 @@ impl AdminService {
             return Err(ApiError::invalid("INVALID_ARGUMENT", message));
         }
         Ok(ZonePair {
-            from: self.seed_zone_id(from)?,
-            to: self.seed_zone_id(to)?,
+            from: self.known_zone_id(from)?,
+            to: self.known_zone_id(to)?,
             one_way,
         })
     }
 
-    fn seed_zone_id(&self, name: &str) -> Result<ZoneId, ApiError> {
-        let zones = &self.seed_zones;
-        let found = zones.iter().find(|zone| zone.name == name);
+    /// Returns the zones of the catalog, and those of the cluster file, which a node knows before it has a catalog.
+    fn known_zones(&self) -> BTreeMap<ZoneId, String> {
+        let seeds = self
+            .seed_zones
+            .iter()
+            .map(|zone| (zone.id, zone.name.clone()));
+        seeds
+            .chain(self.calls.cluster.catalog().zones.clone())
+            .collect()
+    }
+
+    /// A name that a retired zone had before refers to the newer zone.
+    fn known_zone_id(&self, name: &str) -> Result<ZoneId, ApiError> {
+        let found = self
+            .known_zones()
+            .into_iter()
+            .rfind(|(_, known)| known == name);
         found
-            .map(|zone| zone.id)
+            .map(|(id, _)| id)
             .ok_or_else(|| ApiError::zone_not_found(name))
     }
 }

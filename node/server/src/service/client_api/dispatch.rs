@@ -91,6 +91,15 @@ impl ShardOp {
             Self::Validate(_) => RequestKind::Validate,
         }
     }
+
+    /// Returns whether the caller of this write depends on its result, and not only on its success.
+    fn needs_result(&self) -> bool {
+        let is_increment = |field: &kv::FieldChange| {
+            matches!(field.change, Some(kv::field_change::Change::Add(_)))
+        };
+        matches!(self, Self::Add(_) | Self::ChangeMembers(_))
+            || matches!(self, Self::ChangeFields(change) if change.fields.iter().any(is_increment))
+    }
 }
 
 /// The destination of an operation's result, and the operation's timeout.
@@ -129,7 +138,7 @@ impl KvService {
         op: ShardOp,
         slot: &ReplyDestination<'_>,
     ) -> Result<CoreSubmission, ApiError> {
-        let kind = op.kind();
+        let (kind, needs_result) = (op.kind(), op.needs_result());
         let prepared = match op {
             ShardOp::Get(get) => scope.prepare_get(get),
             ShardOp::Metadata(get) => scope.prepare_metadata(get),
@@ -180,6 +189,7 @@ impl KvService {
             session,
             level,
             all_versions: every_version,
+            needs_result,
             op_id,
             action_keys,
             member_ops,
@@ -312,7 +322,7 @@ impl KvService {
                 let response = scope.transact_response(&transacted, &keys, served);
                 response.map(WireResponse::Transact)
             }
-            Response::Written(receipt) if is_result_lost(ticket.kind, &receipt) => {
+            Response::Written(receipt) if ticket.needs_result && is_result_lost(&receipt) => {
                 Err(ApiError::result_lost(receipt.op_id))
             }
             Response::Written(receipt) => {
@@ -326,11 +336,8 @@ impl KvService {
 
 /// Returns whether `receipt` acknowledges the retry of a write that returns a result, without that
 /// result. A client would mistake it for the number 0, or for a pop from an empty list.
-const fn is_result_lost(kind: RequestKind, receipt: &Receipt) -> bool {
-    matches!(kind, RequestKind::Add | RequestKind::Fields)
-        && receipt.repeated
-        && receipt.number.is_none()
-        && receipt.results.is_empty()
+const fn is_result_lost(receipt: &Receipt) -> bool {
+    receipt.repeated && receipt.number.is_none() && receipt.results.is_empty()
 }
 
 impl KvService {
