@@ -1,5 +1,8 @@
 //! Writes results to standard output and messages to standard error.
+//!
+//! Keys, values and names can contain sequences that control a terminal, so all text for one is escaped here.
 
+use std::borrow::Cow;
 use std::io::{self, IsTerminal as _, Write};
 use std::sync::Arc;
 
@@ -82,7 +85,7 @@ impl OutputStreams {
         }
     }
 
-    /// Writes raw bytes to standard output and flushes it.
+    /// Writes raw data to standard output, unescaped, and flushes it.
     pub(crate) fn bytes(&mut self, bytes: &[u8]) -> io::Result<()> {
         if let Some(captured) = &self.captured {
             captured.append(bytes);
@@ -97,9 +100,18 @@ impl OutputStreams {
         })
     }
 
+    /// Writes text to standard output. It is unchanged in a pipe or a file.
+    pub(crate) fn text(&mut self, text: &str) -> io::Result<()> {
+        if self.is_terminal {
+            self.bytes(escape_controls(text, self.json).as_bytes())
+        } else {
+            self.bytes(text.as_bytes())
+        }
+    }
+
     /// Writes one line to standard output.
     pub(crate) fn line(&mut self, line: &str) -> io::Result<()> {
-        self.bytes(format!("{line}\n").as_bytes())
+        self.text(&format!("{line}\n"))
     }
 
     /// Writes a result, followed by `details` only if standard output is a terminal. `$(kv …)`
@@ -123,7 +135,7 @@ impl OutputStreams {
     /// Writes a line to standard error. Write errors are ignored, because the stream may have no
     /// reader.
     pub(crate) fn note(&mut self, line: &str) {
-        let line = format!("{line}\n");
+        let line = format!("{}\n", escape_controls(line, self.json));
         if let Some(captured) = &self.captured {
             captured.append(line.as_bytes());
         }
@@ -153,5 +165,63 @@ impl OutputStreams {
         } else if let Some(line) = crate::human_format::failure(failure) {
             self.note(&line);
         }
+    }
+}
+
+/// Escapes the characters that control a terminal or reorder its text, other than tabs and line breaks.
+fn escape_controls(text: &str, is_json: bool) -> Cow<'_, str> {
+    let is_unsafe = |character: char| {
+        (character.is_control() && !matches!(character, '\n' | '\t'))
+            || matches!(character, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+    };
+    if !text.contains(is_unsafe) {
+        return text.into();
+    }
+
+    let text = text.replace("\r\n", "\n");
+    let escape = |character: char| match character {
+        _ if !is_unsafe(character) => character.to_string(),
+        _ if is_json => format!("\\u{:04x}", u32::from(character)),
+        _ => character.escape_default().to_string(),
+    };
+    text.chars().map(escape).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HOSTILE: &str = "é\t\x1b[2J\r\u{9b}\u{202e}";
+
+    fn written(is_terminal: bool, write: impl FnOnce(&mut OutputStreams)) -> String {
+        let captured = CapturedOutput::default();
+        let mut out = OutputStreams::capture_only(false, captured.clone());
+        out.is_terminal = is_terminal;
+        write(&mut out);
+        captured.text()
+    }
+
+    #[test]
+    fn results_and_messages_cannot_control_a_terminal() {
+        let escaped = "é\t\\u{1b}[2J\\r\\u{9b}\\u{202e}\n";
+        assert_eq!(written(true, |out| out.line(HOSTILE).unwrap()), escaped);
+        assert_eq!(written(false, |out| out.note(HOSTILE)), escaped);
+    }
+
+    #[test]
+    fn piped_and_raw_data_is_unchanged() {
+        assert_eq!(written(false, |out| out.text(HOSTILE).unwrap()), HOSTILE);
+        assert_eq!(
+            written(true, |out| out.bytes(HOSTILE.as_bytes()).unwrap()),
+            HOSTILE
+        );
+    }
+
+    #[test]
+    fn escaped_json_has_the_same_meaning() {
+        let json = Value::from(HOSTILE).to_string();
+        let escaped = escape_controls(&json, true);
+        assert!(!escaped.contains('\u{9b}'));
+        assert_eq!(serde_json::from_str::<Value>(&escaped).unwrap(), HOSTILE);
     }
 }

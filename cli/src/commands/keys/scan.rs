@@ -40,7 +40,7 @@ pub(crate) async fn run(app: &mut App<'_>, args: ScanArgs) -> CommandResult {
         .with_large_maps(args.large_maps);
     let mut in_conflict: u64 = 0;
     while let Some(page) = scan.next_entries().await? {
-        let mut lines = Vec::new();
+        let (mut raw, mut lines) = (Vec::new(), String::new());
         for entry in page {
             if remaining == 0 {
                 break;
@@ -48,7 +48,7 @@ pub(crate) async fn run(app: &mut App<'_>, args: ScanArgs) -> CommandResult {
             remaining -= 1;
             in_conflict += u64::from(entry.in_conflict() && !args.keys_only);
             if args.null {
-                append_nul_separated(&entry, args.keys_only, &mut lines);
+                append_nul_separated(&entry, args.keys_only, &mut raw);
                 continue;
             }
             let line = match (app.out.json, args.keys_only) {
@@ -57,10 +57,11 @@ pub(crate) async fn run(app: &mut App<'_>, args: ScanArgs) -> CommandResult {
                 (false, true) => human_format::escaped(&entry.key),
                 (false, false) => human_format::entry(&entry),
             };
-            lines.extend_from_slice(line.as_bytes());
-            lines.push(b'\n');
+            lines.push_str(&line);
+            lines.push('\n');
         }
-        app.out.bytes(&lines)?;
+        app.out.bytes(&raw)?;
+        app.out.text(&lines)?;
         if remaining == 0 {
             break;
         }

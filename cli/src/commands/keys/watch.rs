@@ -117,7 +117,7 @@ impl WatchPrinter {
             lines.push('\n');
         }
         if !lines.is_empty() {
-            out.bytes(lines.as_bytes())?;
+            out.text(&lines)?;
         }
         let last = printed.last().filter(|_| !rest.is_empty());
         let revision = last.map_or(&batch.revision, |last| &last.revision);

@@ -23,7 +23,7 @@ pub(super) fn print_step(out: &mut OutputStreams, result: &StepResult) -> io::Re
                 }
             });
             let lines: String = lines.collect();
-            out.bytes(lines.as_bytes())
+            out.text(&lines)
         }
         StepResult::Write => Ok(()),
     }

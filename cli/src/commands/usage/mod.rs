@@ -1,5 +1,6 @@
 //! `kv top` and `kv slowlog`, and the output that they share.
 
+mod partial_reports;
 pub(super) mod slowlog;
 pub(super) mod top;
 

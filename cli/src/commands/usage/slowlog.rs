@@ -1,9 +1,12 @@
 //! `kv slowlog`: the latest slow requests of all nodes.
 
+use az::SaturatingAs;
+use meridian_client::NodeAdmin;
 use meridian_client::proto::admin::v1::{SlowLogRequest, SlowRequest};
 use meridian_health_summary::{format_client, format_phases};
 use serde_json::{Value, json};
 
+use super::partial_reports::collect;
 use super::{check_complete, complete_object, key_text};
 use crate::app::App;
 use crate::args::SlowlogArgs;
@@ -16,18 +19,24 @@ pub(in crate::commands) async fn run(app: &mut App<'_>, args: SlowlogArgs) -> Co
         keyspace: app.settings.keyspace.clone().unwrap_or_default(),
         trace_id: args.trace.unwrap_or_default(),
     };
-    let report = admin
-        .any_node(|node| async move { node.slow_log(request.clone()).await })
-        .await?;
+    let call = |node: NodeAdmin| async move { node.slow_log(request.clone()).await };
+    let report = collect(&admin, call, |report| &report.missing_nodes).await?;
+    let mut requests: Vec<_> = report
+        .reports
+        .iter()
+        .flat_map(|side| &side.requests)
+        .collect();
+    requests.sort_by_key(|entry| std::cmp::Reverse(entry.at_ms));
+    requests.truncate(request.limit.saturating_as());
 
-    for entry in &report.requests {
+    for entry in &requests {
         if app.out.json {
             app.out.object(&entry_json(entry))?;
         } else {
             app.out.line(&entry_text(entry))?;
         }
     }
-    if report.requests.is_empty() {
+    if requests.is_empty() {
         let scope = if request.keyspace.is_empty() {
             ""
         } else {

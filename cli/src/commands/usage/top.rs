@@ -3,11 +3,13 @@
 use std::time::Duration;
 
 use az::SaturatingAs;
+use meridian_client::NodeAdmin;
 use meridian_client::proto::admin::v1::top_request::Order;
 use meridian_client::proto::admin::v1::{TopRequest, TopResponse, TopRow};
 use meridian_health_summary::format_client;
 use serde_json::{Value, json};
 
+use super::partial_reports::{PartialReports, collect};
 use super::{check_complete, complete_object, key_text};
 use crate::app::App;
 use crate::args::{TopArgs, TopOrder};
@@ -16,7 +18,7 @@ use crate::human_format;
 
 const REFRESH_INTERVAL: Duration = Duration::from_secs(2);
 
-const CLEAR_SCREEN: &str = "\x1b[H\x1b[J";
+const CLEAR_SCREEN: &[u8] = b"\x1b[H\x1b[J";
 
 pub(in crate::commands) async fn run(app: &mut App<'_>, args: TopArgs) -> CommandResult {
     let admin = app.client().await?.admin();
@@ -33,17 +35,16 @@ pub(in crate::commands) async fn run(app: &mut App<'_>, args: TopArgs) -> Comman
     let is_live = app.out.is_terminal && !app.out.json && !app.is_scripted && !args.once;
 
     loop {
-        let report = admin
-            .any_node(|node| async move { node.top(request.clone()).await })
-            .await?;
+        let call = |node: NodeAdmin| async move { node.top(request.clone()).await };
+        let reports = collect(&admin, call, |report| &report.missing_nodes).await?;
+        let report = merge(reports, request);
         if app.out.json {
             app.out.object(&report_json(&report))?;
         } else {
-            let clear = if is_live { CLEAR_SCREEN } else { "" };
-            app.out.line(&format!(
-                "{clear}{}",
-                report_text(&report, &request.keyspace)
-            ))?;
+            if is_live {
+                app.out.bytes(CLEAR_SCREEN)?;
+            }
+            app.out.line(&report_text(&report, &request.keyspace))?;
         }
 
         let status = check_complete(app, &report.missing_nodes);
@@ -52,6 +53,49 @@ pub(in crate::commands) async fn run(app: &mut App<'_>, args: TopArgs) -> Comman
         }
         tokio::time::sleep(REFRESH_INTERVAL).await;
     }
+}
+
+/// Adds up the reports of the sides of a partition.
+fn merge(partial: PartialReports<TopResponse>, request: &TopRequest) -> TopResponse {
+    let measure = |row: &TopRow| match request.order() {
+        Order::Requests => row.requests,
+        Order::Bytes => row.bytes_in + row.bytes_out,
+        Order::Conflicts => row.conflicts,
+    };
+    let ranking = |rows_of: fn(&TopResponse) -> &Vec<TopRow>| {
+        let mut sums = Vec::new();
+        for row in partial.reports.iter().flat_map(rows_of) {
+            add_row(&mut sums, row);
+        }
+        sums.sort_by(|one, other| measure(other).total_cmp(&measure(one)));
+        sums.truncate(request.limit.saturating_as());
+        sums
+    };
+
+    TopResponse {
+        keyspaces: ranking(|report| &report.keyspaces),
+        shards: ranking(|report| &report.shards),
+        keys: ranking(|report| &report.keys),
+        clients: ranking(|report| &report.clients),
+        missing_nodes: partial.missing_nodes.clone(),
+    }
+}
+
+fn add_row(sums: &mut Vec<TopRow>, row: &TopRow) {
+    // Keys that the caller may not see have no name, and may differ.
+    let is_hidden = row.key.as_ref().is_some_and(|key| key.name.is_empty());
+    let is_same = |sum: &&mut TopRow| {
+        (&sum.keyspace, sum.shard, &sum.key, &sum.client)
+            == (&row.keyspace, row.shard, &row.key, &row.client)
+    };
+    let Some(sum) = sums.iter_mut().find(is_same).filter(|_| !is_hidden) else {
+        return sums.push(row.clone());
+    };
+
+    sum.requests += row.requests;
+    sum.bytes_in += row.bytes_in;
+    sum.bytes_out += row.bytes_out;
+    sum.conflicts += row.conflicts;
 }
 
 fn report_text(report: &TopResponse, keyspace: &str) -> String {
