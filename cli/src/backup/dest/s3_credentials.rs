@@ -67,6 +67,16 @@ pub(super) fn builder_with_credentials(
         )));
     }
 
+    let sts = environment("AWS_ENDPOINT_URL_STS").or_else(|| environment("AWS_ENDPOINT_URL"));
+    let is_web_identity = source
+        .iter()
+        .any(|(_, key)| *key == Key::WebIdentityTokenFile);
+    if is_web_identity && sts.is_some_and(|url| !url.to_lowercase().starts_with("https://")) {
+        return Err(Failure::usage(
+            "a web identity token is sent only over HTTPS: set AWS_ENDPOINT_URL_STS to an https:// URL",
+        ));
+    }
+
     // A token that is meant for another service must not be sent to Amazon's STS.
     let fallback = environment("AWS_ENDPOINT_URL").map(|url| (Key::StsEndpoint, url));
     let settings = source

@@ -11,10 +11,10 @@ use async_trait::async_trait;
 use az::SaturatingAs;
 use bytes::BytesMut;
 use futures::StreamExt as _;
-use object_store::ClientOptions;
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
 };
+use object_store::{ClientConfigKey, ClientOptions};
 use reqwest::header::{HeaderName, HeaderValue, IF_NONE_MATCH};
 use reqwest::{Certificate, Client, ClientBuilder, StatusCode};
 use rustls::crypto::ring;
@@ -49,6 +49,8 @@ pub(super) struct ContentMd5(pub(super) HeaderValue);
 #[derive(Clone, Debug)]
 pub(super) struct S3Transport {
     client: Client,
+    /// Used instead where `object_store` forbids HTTP, as for web identity tokens. It also refuses redirects to HTTP.
+    https_client: Client,
 }
 
 impl S3Transport {
@@ -74,24 +76,28 @@ impl S3Transport {
                     "the file contains no certificate in PEM format".to_owned(),
                 ));
             }
-            let client = builder().tls_certs_only(bundle).build();
-            let client = client.map_err(|error| bundle_error(root_cause(&error)))?;
-            return Ok(Self { client });
+            let transport = Self::build(|| builder().tls_certs_only(bundle.clone()));
+            return transport.map_err(|error| bundle_error(root_cause(&error)));
         }
-        let system_client = builder().build();
         let ca_paths = ["SSL_CERT_FILE", "SSL_CERT_DIR"].map(environment);
-        let client = match system_client {
-            Ok(client) => client,
+        match Self::build(builder) {
+            Ok(transport) => Ok(transport),
             // The user specified which CAs to trust, so do not fall back to the bundled ones.
             Err(error) if ca_paths.iter().any(Option::is_some) => {
                 let cause = root_cause(&error);
-                return Err(Failure::usage(format!(
+                Err(Failure::usage(format!(
                     "cannot load CA certificates from the path in SSL_CERT_FILE or SSL_CERT_DIR: {cause}"
-                )));
+                )))
             }
-            Err(_no_system_cas) => client_with_bundled_cas()?,
-        };
-        Ok(Self { client })
+            Err(_no_system_cas) => transport_with_bundled_cas(),
+        }
+    }
+
+    fn build(builder: impl Fn() -> ClientBuilder) -> reqwest::Result<Self> {
+        Ok(Self {
+            client: builder().build()?,
+            https_client: builder().https_only(true).build()?,
+        })
     }
 }
 
@@ -104,12 +110,12 @@ fn builder() -> ClientBuilder {
         .http1_only()
 }
 
-/// Creates a client that trusts the bundled root CAs, which are those that browsers trust.
-fn client_with_bundled_cas() -> Result<Client, Failure> {
+/// Creates a transport that trusts the bundled root CAs, which are those that browsers trust.
+fn transport_with_bundled_cas() -> Result<S3Transport, Failure> {
     let roots = webpki_root_certs::TLS_SERVER_ROOT_CERTS.iter();
     let roots = roots.filter_map(|root| Certificate::from_der(root).ok());
-    let client = builder().tls_certs_only(roots).build();
-    client.map_err(|error| {
+    let transport = S3Transport::build(|| builder().tls_certs_only(roots.clone()));
+    transport.map_err(|error| {
         Failure::other(format!(
             "cannot set up TLS for S3 requests: {}",
             root_cause(&error)
@@ -118,8 +124,16 @@ fn client_with_bundled_cas() -> Result<Client, Failure> {
 }
 
 impl HttpConnector for S3Transport {
-    fn connect(&self, _options: &ClientOptions) -> object_store::Result<HttpClient> {
-        Ok(HttpClient::new(self.clone()))
+    fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
+        let mut transport = self.clone();
+        if options
+            .get_config_value(&ClientConfigKey::AllowHttp)
+            .as_deref()
+            != Some("true")
+        {
+            transport.client = self.https_client.clone();
+        }
+        Ok(HttpClient::new(transport))
     }
 }
 
