@@ -36,6 +36,8 @@ def bad_upgrades(runner: PodRunner) -> None:
     def replaced() -> set[str]:
         return {name for name, _ in before.items() ^ release.node_pods().items()}
 
+    release.apply(replicaGuard=True)
+    release.apply(replicaGuard="auto")
     release.expect_rejected("config.log_fromat is not a node setting", config={"log_fromat": "json"})
     release.expect_rejected("would stop nodes that are not drained", "--force-replace", "--server-side=false")
     assert not replaced() and len(runner.ready(release.namespace, "m-a-")) == 3

@@ -62,7 +62,7 @@ stopDelaySeconds: 5
 # The user and group id of all pods, or `auto` if the platform assigns them, as OpenShift does.
 userId: 65532
 # Whether to create the admission policy that keeps `helm upgrade --force-replace` from stopping pods. It needs Kubernetes 1.30 and
-# cluster-wide permissions. `auto` creates it for a new release, and leaves an existing one as it is.
+# cluster-wide permissions. `auto` does not create it, but keeps it in a release that has it.
 replicaGuard: auto
 
 podAnnotations: {}

@@ -27,14 +27,12 @@
 {{- .Values.image.tag | default $default -}}
 {{- end -}}
 
-{{/* "true" or empty. With `auto`, an upgrade needs no cluster-wide permission that the installation did not need. */}}
+{{/* "true" or empty. With `auto`, nothing needs a cluster-wide permission that the release has not needed before. */}}
 {{- define "meridian.hasReplicaGuard" -}}
 {{- $live := include "meridian.liveController" . | fromJson -}}
 {{- if kindIs "bool" .Values.replicaGuard -}}
 {{- ternary "true" "" .Values.replicaGuard -}}
 {{- else if $live -}}
 {{- dig "metadata" "annotations" "meridian/replica-guard" "" $live -}}
-{{- else if semverCompare ">=1.30.0-0" .Capabilities.KubeVersion.Version -}}
-true
 {{- end -}}
 {{- end -}}
