@@ -280,6 +280,7 @@ mod tests {
             session: Some(session.to_owned()),
             forward: false,
             via_endpoint: false,
+            profile: crate::profile::Profile::default(),
             tls: CertificatePaths::default(),
             login: None,
         }

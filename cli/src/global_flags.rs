@@ -20,11 +20,11 @@ const NOT_IN_PROFILE: &[&str] = &[
     "--profile",
 ];
 
-/// Warns of each global flag on the command line that has no effect, and rejects one that contradicts the command.
+/// Warns of each flag on the command line that has no effect, and rejects one that contradicts the command.
 pub(crate) fn check(cli: &Cli, out: &mut OutputStreams) -> Result<(), Failure> {
     check_grant_scope(cli).map_err(Failure::usage)?;
-    for warning in unused_flag_warnings(cli) {
-        out.hint(&warning);
+    for warning in unused_flag_warnings(cli).iter().chain(&cli.warnings) {
+        out.hint(warning);
     }
     Ok(())
 }

@@ -47,6 +47,8 @@ pub(crate) struct ConnectionSettings {
     /// Whether requests that need a keyspace's home zone are forwarded there from another zone.
     pub(crate) forward: bool,
     pub(crate) via_endpoint: bool,
+    /// The profile that the settings are based on.
+    pub(crate) profile: Profile,
     pub(crate) tls: CertificatePaths,
     pub(crate) login: Option<Login>,
 }
@@ -115,6 +117,7 @@ impl ConnectionSettings {
         environment: impl Fn(&str) -> Option<String>,
         profile: Profile,
     ) -> Result<Self, Failure> {
+        let base = profile.clone();
         let environment = |name| environment(name).filter(|value| !value.is_empty());
         let endpoints = [
             global.endpoints.clone(),
@@ -136,6 +139,7 @@ impl ConnectionSettings {
         };
         let first = endpoints.into_iter().find(|list| !list.is_empty());
         Ok(Self {
+            profile: base,
             endpoints: first.unwrap_or_default(),
             zone: global
                 .zone
@@ -216,6 +220,7 @@ impl ConnectionSettings {
         let login = read_login(global.user.clone(), global.password_file.clone())?;
         Ok(Self {
             login: login.or_else(|| self.login.clone()),
+            profile: self.profile.clone(),
             endpoints,
             zone: global.zone.clone().or_else(|| self.zone.clone()),
             keyspace: global.keyspace.clone().or_else(|| self.keyspace.clone()),

@@ -88,7 +88,7 @@ pub(crate) struct BackupPruneArgs {
     pub(crate) delete_cluster: Option<String>,
     #[command(flatten)]
     pub(crate) confirm: ConfirmArgs,
-    /// Not supported, because a backup is deleted with all of its keyspaces
+    /// Has no effect, because a backup is deleted with all of its keyspaces
     #[arg(
         id = "keyspace",
         long = "keyspace",

@@ -48,7 +48,7 @@ pub(crate) struct RedisSourceArgs {
     #[arg(long, conflicts_with = "preview")]
     pub(crate) verify: bool,
     /// Compare every key with Redis, and import nothing
-    #[arg(long, conflicts_with_all = ["preview", "verify", "restart", "resume_file", "max_failures", "in_flight"])]
+    #[arg(long, conflicts_with_all = ["preview", "verify"])]
     pub(crate) verify_only: bool,
     /// Let a verification exit with 0 although it covers only one node of a Redis Cluster. Verify each primary in this way
     #[arg(long)]

@@ -100,7 +100,7 @@ pub(crate) struct DeleteArgs {
     /// Key to delete
     pub(crate) key: Option<OsString>,
     /// Decode KEY from base64, for binary keys
-    #[arg(long, conflicts_with_all = ["prefix", "all"])]
+    #[arg(long, conflicts_with = "prefix")]
     pub(crate) key_base64: bool,
     /// Delete every key with this prefix
     #[arg(
@@ -215,7 +215,7 @@ pub(crate) struct ResolveArgs {
     /// Key to resolve
     pub(crate) key: Option<OsString>,
     /// Decode KEY from base64, for binary keys
-    #[arg(long, conflicts_with = "all")]
+    #[arg(long)]
     pub(crate) key_base64: bool,
     /// Resolve every key in conflict in the keyspace
     #[arg(long, conflicts_with = "choose")]
@@ -229,9 +229,9 @@ pub(crate) struct ResolveArgs {
     #[arg(long, value_name = "DOT", value_parser = parse::name)]
     pub(crate) choose: Option<String>,
     /// Number of merge commands to run concurrently with --all
-    #[arg(long, default_value_t = 8, conflicts_with = "key", value_parser = clap::value_parser!(u16).range(1..=256))]
+    #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u16).range(1..=256))]
     pub(crate) jobs: u16,
     /// Timeout for each run of the merge command
-    #[arg(long, default_value = "30s", conflicts_with = "choose", value_parser = parse::timeout)]
+    #[arg(long, default_value = "30s", value_parser = parse::timeout)]
     pub(crate) command_timeout: Duration,
 }

@@ -17,7 +17,7 @@ pub(crate) struct DemoArgs {
     #[arg(long, conflicts_with_all = ["stop", "script"])]
     pub(crate) detach: bool,
     /// Stop the cluster that was started with --detach
-    #[arg(long, conflicts_with_all = ["script", "nodes"])]
+    #[arg(long, conflicts_with = "script")]
     pub(crate) stop: bool,
     /// Run the commands in FILE, one per line, and stop at the first failure
     #[arg(long, value_name = "FILE")]

@@ -95,6 +95,9 @@ pub(crate) struct Cli {
     pub(crate) global: GlobalArgs,
     #[command(subcommand)]
     pub(crate) command: Command,
+    /// The warnings about flags that another argument makes redundant.
+    #[arg(skip)]
+    pub(crate) warnings: Vec<String>,
 }
 
 /// Flags that every command accepts. They override environment variables, which override the profile.

@@ -124,7 +124,7 @@ pub(crate) struct DrainArgs {
     #[arg(long, value_name = "DURATION", default_value = "30m", value_parser = parse::duration)]
     pub(crate) wait: Duration,
     /// Start the drain and return immediately. `kv node list` shows its progress
-    #[arg(long, conflicts_with = "wait")]
+    #[arg(long)]
     pub(crate) no_wait: bool,
 }
 
@@ -185,7 +185,7 @@ pub(crate) struct RetireArgs {
     #[arg(long, value_name = "DURATION", default_value = "30m", value_parser = parse::duration)]
     pub(crate) wait: Duration,
     /// Start removing the zone and return immediately. `kv status` shows its progress
-    #[arg(long, conflicts_with = "wait")]
+    #[arg(long)]
     pub(crate) no_wait: bool,
     #[command(flatten)]
     pub(crate) confirm: ConfirmArgs,

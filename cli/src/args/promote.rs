@@ -22,10 +22,10 @@ pub(crate) struct PromoteArgs {
     #[arg(long, requires = "zone")]
     pub(crate) force: bool,
     /// Cancel a promotion that is still in progress
-    #[arg(long, conflicts_with_all = ["zone", "force", "wait"])]
+    #[arg(long, conflicts_with_all = ["zone", "force"])]
     pub(crate) cancel: bool,
     /// Start the promotion and return immediately
-    #[arg(long, conflicts_with = "wait")]
+    #[arg(long)]
     pub(crate) no_wait: bool,
     /// Maximum time to wait for the promotion to finish
     #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = parse::duration)]

@@ -134,11 +134,11 @@ pub(crate) struct AlterArgs {
     /// Cancel a change that is still in progress
     #[arg(long, conflicts_with_all = [
         "mode", "zones", "witness", "ack", "on_zone_loss", "home", "interval", "max_lag", "on_breach", "no_max_lag",
-        "read_level", "conflicts", "keep_losers", "read_leases", "pops", "wait",
+        "read_level", "conflicts", "keep_losers", "read_leases", "pops",
     ])]
     pub(crate) cancel: bool,
     /// Start the change and return immediately
-    #[arg(long, conflicts_with = "wait")]
+    #[arg(long)]
     pub(crate) no_wait: bool,
     /// Maximum time to wait for the change to finish
     #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = parse::duration)]

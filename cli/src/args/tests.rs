@@ -187,16 +187,7 @@ const REJECTED: &[&str] = &[
     "certs user alice --valid soon",
     "delete --prefix cA== --key-base64 --yes",
     "watch --prefix cA== --key-base64",
-    "resolve --all --key-base64 --with cat",
-    "resolve k --with cat --jobs 2",
-    "resolve k --choose us-east.3:42 --command-timeout 1s",
     "map put k f v --if-absent --overwrite",
-    "node drain n --no-wait --wait 1s",
-    "zone retire a --no-wait --wait 1s",
-    "keyspace alter n --mode sync --no-wait --wait 1s",
-    "promote n --cancel --wait 1s",
-    "import redis://h/0 --verify-only --restart",
-    "demo --stop --nodes 3",
 ];
 
 #[test]

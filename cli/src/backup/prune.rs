@@ -20,11 +20,15 @@ use crate::args::BackupPruneArgs;
 use crate::exit::{CommandResult, CommandStatus, Failure};
 
 pub(crate) async fn run(app: &mut App<'_>, args: BackupPruneArgs) -> CommandResult {
-    if args.keyspace.is_some() {
+    if args.keyspace.is_some() && args.delete_cluster.is_some() {
         return Err(Failure::usage(
-            "a backup is deleted with all of its keyspaces, so `kv backup prune` does not accept --keyspace; nothing was deleted",
+            "--delete-cluster deletes the backups of all keyspaces: omit --keyspace; nothing was deleted",
         ));
     }
+    if args.keyspace.is_some() {
+        app.out.hint("warning: --keyspace has no effect, because a backup is deleted with all of its keyspaces; omit it");
+    }
+
     let dest = BackupDestination::open_for_read(&args.dest).await?;
     let mut inventory = find_backups::read_inventory(&dest).await?;
     // Cap the current time at that of the destination's most recent write. Otherwise, a local clock

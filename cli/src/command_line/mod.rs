@@ -1,6 +1,7 @@
 //! Parses a command line, with a `-h` that fits one screen and tips for users of other clients.
 
 mod equivalents;
+mod redundant_flags;
 mod short_help;
 #[cfg(test)]
 mod tests;
@@ -8,13 +9,21 @@ mod tests;
 use std::ffi::OsString;
 
 use clap::error::ErrorKind;
-use clap::{Command, CommandFactory as _, Parser as _};
+use clap::{Command, CommandFactory as _, FromArgMatches as _};
 
 use crate::args::Cli;
 
 /// Parses `args`, whose first item is the program name. As in clap, the help is returned as an error.
 pub(crate) fn parse(args: &[OsString]) -> Result<Cli, clap::Error> {
-    Cli::try_parse_from(args).map_err(|error| {
+    let parsed = Cli::command()
+        .try_get_matches_from(args)
+        .and_then(|matches| {
+            Ok(Cli {
+                warnings: redundant_flags::warnings(&matches),
+                ..Cli::from_arg_matches(&matches)?
+            })
+        });
+    parsed.map_err(|error| {
         let mut kv = Cli::command();
         kv.build();
         let (path, command) = find_subcommand(&kv, args);

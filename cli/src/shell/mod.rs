@@ -26,6 +26,7 @@ use crate::commands::signals::SignalListener;
 use crate::demo::cluster::DemoCluster;
 use crate::exit::{CommandResult, CommandStatus, Failure};
 use crate::output_streams::{CapturedOutput, OutputStreams};
+use crate::profile::Profiles;
 use crate::settings::{ConnectionSettings, DEMO_STATE_VARIABLE};
 
 /// Maximum time that `use ZONE` spends checking whether the zone exists.
@@ -259,12 +260,15 @@ impl Shell {
             Ok(cli) => cli,
             Err(error) => return self.handle_clap_error(&error, json),
         };
-        if cli.global.profile.is_some() {
-            return Err(Failure::usage(
-                "--profile cannot change inside kv shell: run `kv --profile NAME shell`",
-            ));
-        }
         let mut out = OutputStreams::capturing(json || cli.global.json, self.last_output.clone());
+        if let Some(name) = &cli.global.profile {
+            if Profiles::load()?.resolve(Some(name))? != self.settings.profile {
+                return Err(Failure::usage(
+                    "--profile cannot change inside kv shell: run `kv --profile NAME shell`",
+                ));
+            }
+            out.hint("warning: --profile has no effect inside kv shell; omit it");
+        }
         crate::global_flags::check(&cli, &mut out)?;
         let Command::OnCluster(command) = cli.command else {
             return Err(Failure::usage(
@@ -374,6 +378,7 @@ mod tests {
             session: None,
             forward: false,
             via_endpoint: false,
+            profile: crate::profile::Profile::default(),
             tls: crate::settings::CertificatePaths::default(),
             login: None,
         };

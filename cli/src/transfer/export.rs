@@ -34,7 +34,9 @@ pub(crate) async fn run(app: &mut App<'_>, args: ExportArgs) -> CommandResult {
     let format = args.format.or_else(|| super::export_format_for(&args.file));
     let format = format.unwrap_or(ExportFormat::Jsonl);
     reject_compressed_name(&args.file)?;
-    reject_resume_of_stream(&args)?;
+    if wants_resume(&args) && is_stream(&args.file) {
+        app.out.hint("warning: an export to standard output or a pipe cannot be resumed; omit --resume and --resume-file");
+    }
     let session = CommandSession::from_settings(&app.settings)?;
     let read = app.read_options(args.range.level, &session)?;
     let mut query = ScanQuery {
@@ -114,15 +116,6 @@ fn load_progress(
 
 const fn wants_resume(args: &ExportArgs) -> bool {
     (args.resume || args.resume_file.is_some()) && !args.restart
-}
-
-fn reject_resume_of_stream(args: &ExportArgs) -> Result<(), Failure> {
-    if (args.resume || args.resume_file.is_some()) && is_stream(&args.file) {
-        return Err(Failure::usage(
-            "an export to standard output or a pipe cannot be resumed: export to a file, or omit --resume and --resume-file",
-        ));
-    }
-    Ok(())
 }
 
 /// Returns whether `saved` belongs to the same export as `current`, and the partial output that it

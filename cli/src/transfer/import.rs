@@ -27,7 +27,11 @@ pub(crate) async fn run(app: &mut App<'_>, args: ImportArgs) -> CommandResult {
         ));
     }
     let (source, args) = format_prompt::open_source(app, args).await?;
-    if let Some(warning) = source.null_warning() {
+    for warning in source
+        .unused_option_warnings(&args.parsing)
+        .into_iter()
+        .chain(source.null_warning())
+    {
         app.out.hint(&warning);
     }
     if args.preview {

@@ -231,25 +231,31 @@ async fn piped_import_resumes_only_with_the_same_records() {
 }
 
 #[tokio::test]
-async fn options_that_would_have_no_effect_are_rejected() {
+async fn option_without_effect_causes_a_warning_unless_the_result_would_be_wrong() {
     let fixture = Fixture::new().await;
     fixture.write("in.env", "a=MQ==\n");
+    let rejected = fixture
+        .kv(2, "import in.env --format env --base64 value")
+        .await;
+    assert!(stderr_text(&rejected).contains("--base64"));
+    assert!(fixture.stored().is_empty());
+
     fixture.write("in.jsonl", "{\"key\":\"a\",\"value\":\" 1\"}\n");
+    fixture.write("read.txn", "get a\ncommit\n");
     for (line, option) in [
-        ("import in.env --format env --base64 value", "--base64"),
         ("import in.jsonl --trim yes", "--trim"),
         ("export - --resume", "--resume"),
-        ("txn in.jsonl --interactive", "--interactive"),
+        ("txn read.txn --interactive", "--interactive"),
         ("--json get a --raw", "--raw"),
         ("--json scan --null", "--null"),
         ("get a --on-behind fail", "--on-behind"),
     ] {
+        let stderr = stderr_text(&fixture.kv(0, line).await);
         assert!(
-            stderr_text(&fixture.kv(2, line).await).contains(option),
-            "{line}"
+            stderr.contains("warning") && stderr.contains(option),
+            "{line}: {stderr}"
         );
     }
-    assert!(fixture.stored().is_empty());
 }
 
 #[tokio::test]

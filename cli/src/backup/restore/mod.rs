@@ -38,9 +38,7 @@ use crate::exit::{CommandResult, CommandStatus, Failure};
 pub(crate) async fn run(app: &mut App<'_>, args: RestoreArgs) -> CommandResult {
     // clap does not detect this conflict if --keyspace precedes the subcommand.
     if args.all && args.keyspace.is_some() {
-        return Err(Failure::usage(
-            "--all cannot be combined with --keyspace; to restore one keyspace, use --as NAME",
-        ));
+        app.out.hint("warning: --all restores every keyspace despite --keyspace; to restore only one, use --as NAME");
     }
 
     let started_at = Instant::now();

@@ -10,20 +10,18 @@ use meridian_client::Entry;
 
 use crate::app::{App, CommandSession};
 use crate::args::GetArgs;
-use crate::exit::{CommandResult, CommandStatus, Failure};
+use crate::exit::{CommandResult, CommandStatus};
 use crate::output_streams::OutputStreams;
 use crate::{human_format, json};
 
 pub(crate) async fn run(app: &mut App<'_>, args: GetArgs) -> CommandResult {
     if args.raw && app.out.json {
-        return Err(Failure::usage(
-            "--raw and --json select different output: omit one of them",
-        ));
+        app.out
+            .hint("warning: --raw has no effect with --json; omit it");
     }
     if args.on_behind.is_some() && app.settings.session.is_none() {
-        return Err(Failure::usage(
-            "--on-behind applies only to a session: add --session FILE, or omit --on-behind",
-        ));
+        app.out
+            .hint("warning: --on-behind has no effect without --session; omit it");
     }
 
     let key = args.key.bytes()?;

@@ -6,16 +6,15 @@ use meridian_client::{ScanQuery, Versions};
 
 use crate::app::{App, CommandSession};
 use crate::args::{RangeArgs, ScanArgs};
-use crate::exit::{CommandResult, CommandStatus, Failure};
+use crate::exit::{CommandResult, CommandStatus};
 use crate::{human_format, json};
 
 const PAGE_KEYS: u32 = 1000;
 
 pub(crate) async fn run(app: &mut App<'_>, args: ScanArgs) -> CommandResult {
     if args.null && app.out.json {
-        return Err(Failure::usage(
-            "--null and --json select different output: omit one of them",
-        ));
+        app.out
+            .hint("warning: with --null, the output is not JSON; omit --null or --json");
     }
 
     let session = CommandSession::from_settings(&app.settings)?;

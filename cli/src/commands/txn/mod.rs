@@ -30,9 +30,8 @@ pub(crate) async fn run(app: &mut App<'_>, args: TxnArgs) -> CommandResult {
         .as_ref()
         .is_none_or(|file| file.as_os_str() == "-");
     if args.interactive && !from_stdin {
-        return Err(Failure::usage(
-            "--interactive reads standard input: omit --interactive or the file",
-        ));
+        app.out
+            .hint("warning: --interactive has no effect with a file; omit it");
     }
     if args.read_only && (args.max_operations.is_some() || args.max_duration.is_some()) {
         app.out

@@ -50,8 +50,14 @@ impl DetectedFormat {
                 "--database applies only to JSON dumps of Redis; omit --database".into(),
             ));
         }
-        if let Some(option) = format
-            .unused_option(reading)
+        // Without these options, other keys or values would be imported than the user expects.
+        let changes_result = |option: &&str| {
+            ["--key", "--value", "--under", "--base64", "--json-values"].contains(option)
+                || (*option == "--header" && format == Self::Turns)
+        };
+        let mut unused = format.unused_options(reading).into_iter();
+        if let Some(option) = unused
+            .find(changes_result)
             .filter(|_| !input.sample().trim_ascii().is_empty())
         {
             let message = format!(
@@ -66,8 +72,8 @@ impl DetectedFormat {
         })
     }
 
-    /// Returns an option in `reading` that this format would ignore.
-    fn unused_option(&self, reading: &ParseArgs) -> Option<&'static str> {
+    /// Returns the options in `reading` that this format ignores.
+    pub(super) fn unused_options(&self, reading: &ParseArgs) -> Vec<&'static str> {
         let of_tables = [
             ("--header", reading.header == Some(true)),
             (
@@ -111,13 +117,15 @@ impl DetectedFormat {
             ("--json-values", reading.json_values),
         ];
         let unused = match self {
-            Self::Table(_) | Self::Prefixed(..) => Vec::new(),
+            Self::Prefixed(_, format) => return format.unused_options(reading),
+            Self::Table(_) => Vec::new(),
             Self::Json(_) => of_tables.to_vec(),
             Self::Export | Self::Turns | Self::Env => [&of_tables[..], &of_fields].concat(),
         };
         unused
             .into_iter()
-            .find_map(|(option, is_given)| is_given.then_some(option))
+            .filter_map(|(option, is_given)| is_given.then_some(option))
+            .collect()
     }
 
     fn detect_syntax(

@@ -155,6 +155,14 @@ impl ImportSource {
         })
     }
 
+    /// Returns a warning for each option in `reading` that the file's format ignores.
+    pub(super) fn unused_option_warnings(&self, reading: &crate::args::ParseArgs) -> Vec<String> {
+        let unused = self.format.unused_options(reading).into_iter();
+        unused
+            .map(|option| format!("warning: {option} has no effect on this file; omit it"))
+            .collect()
+    }
+
     /// Returns a warning if the file distinguishes nulls from empty text, and the options do not.
     pub(super) fn null_warning(&self) -> Option<String> {
         let cells = self.format.empty_cells();

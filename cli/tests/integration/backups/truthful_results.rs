@@ -34,11 +34,14 @@ async fn option_that_cannot_take_effect_is_rejected_or_reported() {
     fixture.kv(0, "backup create b").await;
     fixture.kv(0, "delete a").await;
 
-    fixture.kv(2, "backup prune b --keep 1 -k default").await;
-    fixture.kv(2, "-k default backup prune b --keep 1").await;
-    fixture.kv(2, "-k default restore b --all").await;
-    let restored = fixture.kv(0, "restore b --all --ack all --max-lag 1s");
+    let pruned = fixture.kv(0, "-k default backup prune b --keep 1").await;
+    assert!(stderr_text(&pruned).contains("--keyspace has no effect"));
+    fixture
+        .kv(2, "-k default backup prune b --delete-cluster c --yes")
+        .await;
+    let restored = fixture.kv(0, "-k default restore b --all --ack all --max-lag 1s");
     let stderr = stderr_text(&restored.await);
+    assert!(stderr.contains("despite --keyspace"), "{stderr}");
     assert!(stderr.contains("--ack has no effect"), "{stderr}");
     assert!(!stderr.contains("--max-lag"), "{stderr}");
 }
