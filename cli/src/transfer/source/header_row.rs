@@ -102,6 +102,12 @@ pub(super) fn is_header_like(row: [&[u8]; 2]) -> bool {
         .all(|field| is_column_name(field) || ends_with_name(field))
 }
 
+/// Returns whether `field` could be the name of a column.
+pub(super) fn may_be_name(field: &[u8]) -> bool {
+    let text = String::from_utf8_lossy(field.trim_ascii());
+    text.starts_with(|first: char| first.is_alphabetic() || first == '_') && !is_structured(field)
+}
+
 fn last_word(field: &[u8]) -> &[u8] {
     let word = field
         .rsplit(|byte| *byte == b'_')

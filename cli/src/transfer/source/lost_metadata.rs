@@ -25,6 +25,11 @@ pub(super) fn check_row(
                  --ttl-unit s, ms or moment to let the field set the TTL"
             )));
         }
+        if is_dump && is_unknown_ttl(name, content) {
+            return Err(Ambiguity::loss(format!(
+                "field {name} would be stored as data, and the key would never expire; to keep TTLs, rename the field to ttl"
+            )));
+        }
     }
     Ok(())
 }
@@ -52,10 +57,10 @@ fn check_value(value: &Value) -> Result<(), Ambiguity> {
         if is_collection_type(name, &content) {
             return Err(Ambiguity::loss(COLLECTION_AS_TEXT));
         }
-        if is_expiry(name, &content) {
+        if is_expiry(name, &content) || is_unknown_ttl(name, &content) {
             return Err(Ambiguity::loss(format!(
                 "field {name} would be stored as data, and the key would never expire; to keep TTLs, convert the file to objects with \
-                 the fields key, value and {name}"
+                 the fields key, value and ttl or expires_at"
             )));
         }
     }
@@ -76,4 +81,13 @@ fn is_expiry(name: &str, content: &FieldContent<'_>) -> bool {
     common_role(name).is_some_and(FieldRole::is_expiry)
         && !content.is_falsy()
         && content.scalar_text().as_deref() != Some("-1")
+}
+
+/// Returns whether a field that an import cannot interpret seems to be a TTL, such as `expiration_ttl`.
+fn is_unknown_ttl(name: &str, content: &FieldContent<'_>) -> bool {
+    let lower = name.to_lowercase();
+    let is_positive = |text: &str| text.parse::<u64>().is_ok_and(|number| number > 0);
+    common_role(name).is_none()
+        && (lower.ends_with("ttl") || lower.starts_with("ttl") || lower.starts_with("expir"))
+        && content.scalar_text().is_some_and(|text| is_positive(&text))
 }

@@ -73,6 +73,10 @@ pub(super) use suggested_flags::OptionProposal;
 pub(super) use table::shell_quote;
 pub(super) use validate::ValidationSummary;
 
+const JSON_LINES_ADVICE: &str = r#"Any data can be imported as JSON Lines, with one such object on each line:
+  {"key":"user/1","value":"Anna","expires_at":"2030-01-01T00:00:00Z"}
+For conversions with jq, see docs/guides/import-export.md#convert-other-formats"#;
+
 /// An import file whose format has been detected and whose records have been validated.
 pub(super) struct ImportSource {
     pub(super) format: DetectedFormat,
@@ -114,6 +118,9 @@ impl RejectedImportSource {
             (&mut failure, obstacle)
         {
             *message = format!("{message}.\nNo command is proposed: {obstacle}");
+        }
+        if let (Failure::Usage(message), []) = (&mut failure, proposals.as_slice()) {
+            *message = format!("{message}\n{JSON_LINES_ADVICE}");
         }
         (failure, proposals)
     }

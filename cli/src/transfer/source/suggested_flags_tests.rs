@@ -67,6 +67,47 @@ pub(super) async fn preview_or_propose(content: &[u8], given: &str) -> Result<St
 }
 
 #[tokio::test]
+async fn file_that_would_be_misread_is_rejected_without_a_proposal() {
+    let page =
+        r#"{"Items":[{"pk":{"S":"a"},"name":{"S":"1"}}],"LastEvaluatedKey":{"pk":{"S":"a"}}}"#;
+    for (content, given) in [
+        ("key,value\na,{\\\"b\\\":1}\n", ""),
+        ("key,value\n---,-----\na,1\n", ""),
+        (page, ""),
+        (page, "--under Items --key pk --value name"),
+        (r#"[{"key":"a","value":"1","expiration_ttl":60}]"#, ""),
+        ("user,nick,town\nanna,an,Rome\nben,b,Oslo\n", ""),
+    ] {
+        let result = preview_or_propose(content.as_bytes(), given).await;
+        assert_eq!(result, Err(Vec::new()), "{content}");
+    }
+}
+
+#[tokio::test]
+async fn similar_file_that_is_read_correctly_is_accepted() {
+    let pages = r#"{"Items":[{"pk":{"S":"a"},"name":{"S":"1"}}],"LastEvaluatedKey":{}} {"Items":[],"LastEvaluatedKey":null}"#;
+    for (content, given, records) in [
+        (
+            "key,value,note\na,1,x\\\\y\nb,2,\\N\n",
+            "--key key --value value",
+            "a=1 b=2",
+        ),
+        ("key,value,note\na,1,x\\\"y\n", "--ignore note", "a=1"),
+        ("key,value\na,x\\\"y\n", "--escapes no", "a=x\\\"y"),
+        ("key,value\n-,-\n", "", "-=-"),
+        (pages, "--under Items --key pk --value name", "a=1"),
+        (
+            "{\"key\":\"a\",\"value\":\"1\"}\n",
+            "--trim yes --header yes",
+            "a=1",
+        ),
+    ] {
+        let result = preview_or_propose(content.as_bytes(), given).await;
+        assert_eq!(result.as_deref(), Ok(records), "{content}");
+    }
+}
+
+#[tokio::test]
 async fn intended_options_are_proposed_first() {
     let cases: [(&[u8], &str); 14] = [
         (

@@ -156,6 +156,10 @@ impl DocumentOutline {
              top-level field as a key with a JSON value, use --json-values. To import the records nested in {under}, use --under \
              {under}. To select the key and value fields yourself, use --key FIELD --value FIELD"
         ));
+        // The other fields of a DynamoDB response are not data.
+        if self.array_field.as_deref() == Some("Items") {
+            return ambiguity.or(&["--under", under]);
+        }
         if self.array_field.is_some() {
             return ambiguity.or(&["--under", under]).or(&["--json-values"]);
         }

@@ -11,6 +11,9 @@ use serde_json::value::RawValue;
 
 use crate::transfer::source::parsed_entry::RECORD_BYTES_MAX;
 
+/// The fields with which DynamoDB and the AWS CLI end a result that has more pages.
+const CONTINUATION_FIELDS: [&str; 2] = ["LastEvaluatedKey", "NextToken"];
+
 /// The location of the records in a JSON document.
 ///
 /// The variant names are part of the `Debug` form of `DetectedFormat`, which is stored in resume
@@ -48,6 +51,7 @@ pub(super) fn walk(
         text,
         remaining: &remaining,
     };
+    let mut continuation = None;
     while let Some(first) = text.peek_value_start()? {
         let mut visitor = DocumentVisitor {
             layout,
@@ -55,6 +59,7 @@ pub(super) fn walk(
             remaining: &remaining,
             is_stopped: false,
             found_records: false,
+            continuation: None,
         };
         let mut json = serde_json::Deserializer::from_reader(&mut text);
         let result = match (first, layout) {
@@ -78,8 +83,16 @@ pub(super) fn walk(
                 "the JSON document has no field {name:?} at the top level; check the value of --under"
             )));
         }
+        continuation = visitor.continuation;
     }
-    Ok(())
+
+    // Only the last of several concatenated pages shows whether any is missing.
+    continuation.map_or(Ok(()), |field| {
+        Err(io::Error::other(format!(
+            "the file is incomplete, because its last page of results has a {field}; append the remaining pages, or select only \
+             the items of this one with jq"
+        )))
+    })
 }
 
 fn to_io_error(error: serde_json::Error) -> io::Error {
@@ -135,6 +148,8 @@ struct DocumentVisitor<'s, 't> {
     /// Whether the visitor has reached the top-level field that contains the records: etcd's `kvs`,
     /// or the field named with `--under`.
     found_records: bool,
+    /// The field by which the document refers to a further page of results.
+    continuation: Option<&'static str>,
 }
 
 impl DocumentVisitor<'_, '_> {
@@ -179,6 +194,10 @@ impl<'de> Visitor<'de> for &mut DocumentVisitor<'_, '_> {
                 continue;
             }
             let value: Box<RawValue> = object.next_value()?;
+            if matches!(self.layout, Layout::Under(_)) && under.is_some() && value.get() != "null" {
+                let field = CONTINUATION_FIELDS.into_iter().find(|field| *field == name);
+                self.continuation = self.continuation.or(field);
+            }
             if under.is_none() || *self.layout == Layout::Kvs {
                 self.emit(Some(&name), &value)?;
             }

@@ -43,7 +43,7 @@ pub(super) struct TableStats {
     pub(super) header: HeaderDetector,
 }
 
-/// Statistics about one column, excluding the first row.
+/// Statistics about one column. The counts exclude the first row.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct ColumnStats {
     pub(super) filled: u64,
@@ -52,6 +52,10 @@ pub(super) struct ColumnStats {
     /// The number of non-blank fields that are enclosed in single or typographic quotes, which CSV
     /// does not treat as quoting.
     enclosed: u64,
+    /// Whether a field may contain the escapes of MySQL's CSV.
+    pub(super) may_have_escapes: bool,
+    /// Whether an unquoted field has double quotes, each after a backslash.
+    pub(super) has_escaped_quotes: bool,
 }
 
 /// The pairs of opening and closing quotes that word processors and databases put around text.
@@ -78,6 +82,17 @@ impl ColumnStats {
         self.filled += u64::from(!field.is_blank());
         self.padded += u64::from(field.is_padded && !field.is_blank());
         self.enclosed += u64::from(!field.is_quoted && is_enclosed(&field.text));
+    }
+
+    fn add_backslashes(&mut self, field: &Field) {
+        let text = &field.text;
+        self.may_have_escapes |=
+            BackslashUsage::classify_mysql_csv(text) == BackslashUsage::Ambiguous;
+
+        let mut before_quotes = text.split(|byte| *byte == b'"').rev().skip(1).peekable();
+        self.has_escaped_quotes |= !field.is_quoted
+            && before_quotes.peek().is_some()
+            && before_quotes.all(|part| part.ends_with(b"\\"));
     }
 
     pub(super) const fn is_enclosed(&self) -> bool {
@@ -163,6 +178,9 @@ impl TableStats {
             self.has_null_marker |= !field.is_quoted && field.text == b"\\N";
             self.empty_cells.has_quoted |= field.is_quoted && field.text.is_empty();
             self.empty_cells.has_unquoted |= !field.is_quoted && field.text.is_empty();
+        }
+        for (column, field) in self.columns.iter_mut().zip(&row.fields) {
+            column.add_backslashes(field);
         }
         self.has_doubled_quote |= row.has_doubled_quote;
         if self.first_rows.len() < SAMPLE_ROWS {

@@ -7,11 +7,13 @@ use super::columns::{self, is_open_range};
 use super::delimiter::{
     DelimiterCandidate, candidate, choose_candidate, delimiters_to_try, find_header_row,
 };
+use super::foreign_syntax;
 use super::messages::{field_count_error, suggest_other_delimiters};
 use crate::args::{ImportFormat, Nulls, ParseArgs};
 use crate::transfer::source::ambiguous_format::Ambiguity;
 use crate::transfer::source::escapes::BackslashUsage;
 use crate::transfer::source::field_mapping::{EmptyCells, Rules};
+use crate::transfer::source::header_row::may_be_name;
 use crate::transfer::source::options::{SourceError, SourceOptions};
 use crate::transfer::source::rewindable_input::RewindableInput;
 
@@ -34,7 +36,7 @@ pub(in crate::transfer::source) fn detect(
         check_no_json_below(input, reading).map_err(SourceError::Ambiguous)?;
     }
     let look = chosen?;
-    check_no_mysql_escapes(&look, input, options).map_err(SourceError::Ambiguous)?;
+    foreign_syntax::check_parsing(&look, input, options).map_err(SourceError::Ambiguous)?;
     let named_at = find_header_row(&look.stats, reading);
     check_header_is_first(&look.stats, named_at, reading).map_err(SourceError::Ambiguous)?;
     if !options.allows_failures && !look.is_quoting_unclear {
@@ -63,6 +65,10 @@ pub(in crate::transfer::source) fn detect(
     let has_header = detect_header(&look, named_at, input, reading).map_err(ambiguous)?;
     let (columns, rest) =
         columns::assign_roles(&look.stats, reading, has_header).map_err(ambiguous)?;
+    foreign_syntax::check_columns(&look, &columns, rest, reading).map_err(ambiguous)?;
+    if has_header {
+        foreign_syntax::check_no_underline(&look.stats).map_err(ambiguous)?;
+    }
     let has_null_words = detect_null_words(&look, reading, has_header);
     Ok(Table {
         escapes: detect_escapes(&look, reading, has_header).map_err(ambiguous)?,
@@ -83,29 +89,6 @@ pub(in crate::transfer::source) fn detect(
             check_empty_cells(&look, reading).map_err(ambiguous)?,
         ),
     })
-}
-
-/// Fails for CSV that escapes with backslashes. Backslashes that merely could be escapes rule out only a proposal.
-fn check_no_mysql_escapes(
-    candidate: &DelimiterCandidate,
-    input: &RewindableInput,
-    options: &SourceOptions,
-) -> Result<(), Ambiguity> {
-    let (stats, reading) = (&candidate.stats, &options.reading);
-    let has_escaped_quote = !options.allows_failures
-        && stats.quote_error.is_some()
-        && input.sample().windows(2).any(|pair| pair == b"\\\"");
-    let has_escapes = candidate.syntax.delimiter != b'\t'
-        && stats.mysql_backslashes == BackslashUsage::Ambiguous
-        && (stats.has_null_marker || !reading.proposed.is_empty());
-    if reading.escapes.is_some() || !(has_escapes || has_escaped_quote) {
-        return Ok(());
-    }
-
-    Err(Ambiguity::loss(
-        "the file appears to escape characters with backslashes, as MySQL's SELECT INTO OUTFILE does, and those would be stored as \
-         data; export the table with `mysql --batch` instead, or use --escapes no if the backslashes are data",
-    ))
 }
 
 /// Returns the empty cells whose meaning is open. A proposal must keep them apart if the file does.
@@ -220,6 +203,15 @@ fn suggest_either_table(ambiguity: Ambiguity, stats: &TableStats) -> Ambiguity {
 
 fn ambiguous_header_error(candidate: &DelimiterCandidate) -> Ambiguity {
     let is_likely = candidate.stats.header.is_likely();
+    // The first of these that works would be the only one proposed for whole rows.
+    let first = candidate.stats.first_rows.first().map(|row| &row.fields);
+    let may_be_names = first.is_some_and(|fields| {
+        fields.len() > 2 && fields.iter().all(|field| may_be_name(&field.text))
+    });
+    if may_be_names && !is_likely {
+        return Ambiguity::new(AMBIGUOUS_HEADER);
+    }
+
     let values = if is_likely {
         ["yes", "no"]
     } else {

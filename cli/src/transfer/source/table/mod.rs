@@ -4,6 +4,7 @@ mod column_stats;
 mod columns;
 mod delimiter;
 mod detect;
+mod foreign_syntax;
 mod messages;
 
 use std::borrow::Cow;
