@@ -161,3 +161,17 @@ async fn watched_redis_keys_count_as_client_buffers_until_they_are_released() {
     assert_eq!(watcher.request("unwatch"), "+OK");
     assert!(buffered_bytes() < 10_000);
 }
+
+#[tokio::test]
+async fn redis_command_that_would_exceed_the_budget_is_rejected() {
+    let cluster = Cluster::prepare(&[1], &[]);
+    cluster.set_config(SMALL_LIMIT);
+    let cluster = cluster.start_all();
+    cluster.put_until_acknowledged(0, "k", "v").await;
+    let mut redis = RedisTestClient::connect(&cluster, 0);
+    assert_eq!(redis.call(&["set", "k", &"v".repeat(1 << 20)]), "+OK");
+
+    let reply = redis.request(&format!("mget{}", " k".repeat(100)));
+    assert!(reply.ends_with("(TOO_LARGE)"), "{} bytes", reply.len());
+    redis.expect("strlen k", ":1048576").await;
+}

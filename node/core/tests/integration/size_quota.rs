@@ -206,7 +206,7 @@ fn draw_growing_writes(entry: &Entry, rng: &mut StdRng) -> Writes {
         0 if entry.kind != "counter" => vec![(entry.key.clone(), insert(entry.kind, &longer))],
         1 => vec![
             (entry.key.clone(), Content::Tombstone),
-            ("new".to_owned(), insert("value", &longer.repeat(3))),
+            ("new".to_owned(), insert("value", &longer.repeat(200))),
         ],
         _ => vec![("new".to_owned(), insert(entry.kind, &longer))],
     }
@@ -262,7 +262,8 @@ fn full_quota_admits_exactly_the_writes_that_add_no_data_until_deletes_lift_it()
             );
         }
         if seed % 2 == 1 {
-            let merge = vec![("conflict".to_owned(), insert("value", &"m".repeat(1_200)))];
+            assert_eq!(world.siblings(0, "conflict").len(), 2);
+            let merge = vec![("conflict".to_owned(), insert("value", &"m".repeat(900)))];
             assert_eq!(apply(&mut world, 0, &merge), Ok(()), "seed {seed}");
         }
 
