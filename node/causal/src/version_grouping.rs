@@ -184,6 +184,14 @@ impl SiblingSet {
         self.versions_by(SiblingDedup::Content)
     }
 
+    /// Like `versions`, but sorted by the dot of each version's newest sibling. A restore numbers the
+    /// versions in this order, so last-writer-wins breaks a tie between timestamps as it did before.
+    pub fn versions_for_backup(&self) -> Vec<GroupedVersion<'_>> {
+        let mut versions = self.versions();
+        versions.sort_by_key(|version| version.newest().map(|sibling| sibling.dot));
+        versions
+    }
+
     /// Groups the siblings into versions according to `dedup`, sorted by the smallest dot of each.
     pub fn versions_by(&self, dedup: SiblingDedup) -> Vec<GroupedVersion<'_>> {
         let mut versions: Vec<GroupedVersion<'_>> = Vec::with_capacity(self.siblings().len());

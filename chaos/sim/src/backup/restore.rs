@@ -103,7 +103,7 @@ fn visible_version(version: &GroupedVersion<'_>) -> VisibleVersion {
 /// by the versions of its subkeys (the internal keys that store its fields and its expiry time).
 fn versions_to_restore(key: &Bytes, set: &SiblingSet) -> Vec<(Bytes, VisibleVersion)> {
     let mut all = Vec::new();
-    for version in set.versions() {
+    for version in set.versions_for_backup() {
         let visible @ (_, expires_at_ms, zone, written_at) = &visible_version(&version);
         let Some(map) = version.newest().and_then(|newest| newest.content.map()) else {
             all.push((key.clone(), visible.clone()));

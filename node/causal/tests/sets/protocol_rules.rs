@@ -463,3 +463,32 @@ fn rule_17_version_is_live_until_all_of_its_dots_have_expired() {
     set.expire(dot(B, 3));
     assert_eq!((set.live_versions(), set.versions().len()), (0, 1));
 }
+
+#[test]
+fn versions_of_a_backup_keep_the_winner_of_a_tie_when_they_are_renumbered() {
+    let tied = |sibling: Sibling| Sibling {
+        written_at: Hlc::new(5, 0),
+        ..sibling
+    };
+    let winner = |set: &SiblingSet| set.lww_view(SiblingDedup::Value).has_live();
+    let deleted = [
+        tombstone(dot(A, 1)),
+        value(dot(A, 2), "x"),
+        tombstone(dot(A, 3)),
+    ];
+    let written = [
+        value(dot(A, 1), "x"),
+        tombstone(dot(A, 2)),
+        value(dot(A, 3), "x"),
+    ];
+
+    for (siblings, is_live) in [(deleted, false), (written, true)] {
+        let source = concurrent_set(siblings.map(tied));
+        let versions = source.versions_for_backup().into_iter().zip(1..);
+        let restored = concurrent_set(versions.map(|(version, counter)| Sibling {
+            dot: dot(A, counter),
+            ..version.newest().unwrap().clone()
+        }));
+        assert_eq!([winner(&source), winner(&restored)], [is_live; 2]);
+    }
+}

@@ -59,7 +59,7 @@ pub(crate) fn page_to_wire(catalog: &Catalog, page: BackupPage) -> pb::ChangedRe
 
 fn entry_to_wire(catalog: &Catalog, entry: ChangedKey) -> pb::BackupEntry {
     let visible = if entry.set.has_live() {
-        entry.set.versions()
+        entry.set.versions_for_backup()
     } else {
         Vec::new()
     };
