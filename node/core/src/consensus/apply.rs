@@ -336,7 +336,9 @@ fn observe_expiry_checks(
     let Some(agreed_ms) = command.agreed_ms else {
         return Ok(());
     };
-    for op in &command.ops {
+    // This reads the state after the entry, which shows what a write found unless versions arrived later.
+    let is_arrival = |op: &Op| op.is_paced() || matches!(op, Op::Merge { .. });
+    for op in command.ops.iter().rev().take_while(|op| !is_arrival(op)) {
         let Op::Write(write) = op else { continue };
         let mut outcomes = applied.outcomes.iter();
         let outcome = outcomes.find(|(_, op_id, _)| *op_id == write.op_id);
