@@ -77,12 +77,15 @@ async fn expect_full(cluster: &Cluster, node: usize) {
     reported.await.unwrap();
 
     let mut redis = RedisTestClient::connect(cluster, node);
-    let rejected = eventually(async || match cluster.put(node, "new", "v").await {
-        Err(status) if reason(&status) == "QUOTA_EXCEEDED" => Ok(status),
-        other => Err((other, redis.request("del new"))),
-    });
-    let status = rejected.await.unwrap();
-    assert!(status.message().contains("--max-size"), "{status}");
+    // Each core thread learns the size at its own next tick, so the keys cover several shards.
+    for key in (0..8).map(|number| format!("new{number}")) {
+        let rejected = eventually(async || match cluster.put(node, &key, "v").await {
+            Err(status) if reason(&status) == "QUOTA_EXCEEDED" => Ok(status),
+            other => Err((other, redis.request(&format!("del {key}")))),
+        });
+        let status = rejected.await.unwrap();
+        assert!(status.message().contains("--max-size"), "{status}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
