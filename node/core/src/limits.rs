@@ -163,8 +163,8 @@ pub const BACKLOG_AGE_MS: u64 = 1_000;
 pub const MERGE_BYTES_PER_WRITE_BYTE: usize = 4;
 
 /// Maximum combined size of a key and its record in the record cache. A larger record would evict
-/// many others.
-pub const CACHED_RECORD_BYTES_MAX: usize = 1 << 10;
+/// many others. This covers the values below the value log's threshold of 4 KiB.
+pub const CACHED_RECORD_BYTES_MAX: usize = 4_608;
 
 /// Bytes of the record cache's capacity that are budgeted for each cache slot. This covers a small
 /// record, its key and the slot itself.
