@@ -183,8 +183,8 @@ swarm-long: ## Simulate new seeds of every mode and run the experiments (SEEDS=1
 	@$(MAKE) swarm PROFILE=fast FROM=$$(($(FROM) + $(SEEDS))) SEEDS=$$(($(SEEDS) / 2)) ALTERS=always
 	@for scenario in witness disaster collections zone-loss; do $(MAKE) swarm PROFILE=fast FROM=$(FROM) SEEDS=$$(($(SEEDS) / 2)) SCENARIO=$$scenario || exit; done
 	@for mode in async sync snapshot; do $(MAKE) swarm PROFILE=fast FROM=$(FROM) SEEDS=$$(($(SEEDS) / 10)) MODE=$$mode SCENARIO=catch-up; done
-	@"$(TARGET)/fast/kv-chaos" marks "$$MARKS"
 	@$(MAKE) experiments SEEDS=3
+	@"$(TARGET)/fast/kv-chaos" marks "$$MARKS"
 
 experiments: binaries ## Run the built-in experiments: all on the simulator (SEEDS=3), some on real processes
 	@$(BUILD_CHAOS)

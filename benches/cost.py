@@ -20,7 +20,7 @@ import cost_report
 from cost_cluster import Cluster, Processes
 from cost_report import Measurement
 
-# Leaders start on random nodes, and are balanced only later. Two leading nodes cost a fifth less than three.
+# Leaders may move for the first 20 s, and the cost depends on the number of nodes that lead.
 SETTLE_S = 30
 
 

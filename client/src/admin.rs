@@ -236,6 +236,8 @@ impl NodeAdmin {
         read slow_log = slow_log: SlowLogRequest => SlowLogResponse;
         /// Sets or removes the size quota of a keyspace.
         invoke keyspace_max_size = set_max_size: MaxSizeRequest => LimitResponse;
+        /// Pins the layout of a keyspace's leaders, or lets the load decide.
+        invoke keyspace_leaders = set_leaders: LeadersRequest => LimitResponse;
         /// Sets or removes the request rate limit of a user.
         invoke user_rate_limit = set_rate_limit: RateLimitRequest => LimitResponse;
         /// Lists the request rate limits.

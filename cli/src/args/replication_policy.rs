@@ -131,6 +131,11 @@ pub(crate) struct AlterArgs {
         "PolicyArgs", "no_max_lag", "shards", "cancel",
     ])]
     pub(crate) max_size: Option<u64>,
+    /// Keep the leaders in each zone gathered on one node, or spread over all. `auto`, the default, spreads them only while a node is busy
+    #[arg(long, value_name = "LAYOUT", value_parser = ["auto", "gathered", "spread"], conflicts_with_all = [
+        "PolicyArgs", "no_max_lag", "shards", "cancel", "max_size",
+    ])]
+    pub(crate) leaders: Option<String>,
     /// Cancel a change that is still in progress
     #[arg(long, conflicts_with_all = [
         "mode", "zones", "witness", "ack", "on_zone_loss", "home", "interval", "max_lag", "on_breach", "no_max_lag",

@@ -264,6 +264,7 @@ async fn serve_store(
                 detail: error.to_string(),
             })?;
     let _damage = monitors::corruption::spawn(&node.calls, &node.engine);
+    let _load = monitors::leader_load::spawn(&node.calls);
     let _removed = monitors::removal::spawn(&node.calls);
     let history = monitors::history::spawn(&node.calls, &node.engine);
     let _catch_ups = meridian_node_server::reports::catch_up_progress::spawn(

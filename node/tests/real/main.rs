@@ -44,6 +44,8 @@ mod lag_and_digests;
 #[cfg(test)]
 mod large_responses;
 #[cfg(test)]
+mod leader_layout;
+#[cfg(test)]
 mod leases;
 #[cfg(test)]
 mod levels;

@@ -215,6 +215,7 @@ impl World {
         self.prune_informed_peers(node);
         self.tick_corruption(node)?;
         self.tick_quota(node);
+        self.tick_load(node);
         self.probe_disk(node)?;
         if let Some(machine) = self.nodes.get_mut(node) {
             let mut delays = self.wan.bandwidth.delays(self.queue.now(), node);

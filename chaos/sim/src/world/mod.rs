@@ -37,6 +37,7 @@ mod membership;
 mod mirror_move_check;
 mod mixed_versions;
 mod node_deaths;
+mod node_loads;
 mod operators;
 mod partial_partition;
 mod quotas;

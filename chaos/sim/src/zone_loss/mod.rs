@@ -14,9 +14,10 @@ use std::sync::Arc;
 use meridian_core::Error;
 use meridian_core::api::node_requests::NodeRequest;
 use meridian_core::api::request::{
-    AlterAction, KeyspaceAlter, KeyspaceChange, KeyspaceCreate, Request, Response,
+    AlterAction, ControlRequest, KeyspaceAlter, KeyspaceChange, KeyspaceCreate, Request, Response,
 };
 use meridian_core::catalog::feature_level::FeatureLevel;
+use meridian_core::catalog::leader_layout::{LeaderChange, LeaderLayout};
 use meridian_core::catalog::{Catalog, Policy};
 use rand::rngs::SmallRng;
 
@@ -39,6 +40,9 @@ const STEP_NS: u64 = 10 * MS;
 
 /// The time within which each stage of a run must finish.
 const STAGE_NS_MAX: u64 = 90 * SEC;
+
+/// The time within which leaders follow a new layout.
+const REBALANCE_NS: u64 = 25 * SEC;
 
 /// The shard count of both keyspaces before a split.
 const SHARDS: u16 = 3;
@@ -154,7 +158,23 @@ impl<'a> ZoneLoss<'a> {
                 catalog.keyspace_named(name).is_some()
             })?;
         }
+
+        // On one node, all parts of a transaction leave the zone at almost the same time.
+        if self.rng.chance(0.75) {
+            self.spread_leaders()?;
+        }
         self.wait(2 * SEC)
+    }
+
+    fn spread_leaders(&mut self) -> CheckerResult {
+        let layout = Some(LeaderLayout::Spread);
+        let name = PLAIN.to_owned();
+        let pin = ControlRequest::Leaders(LeaderChange::Pin { name, layout }).into();
+        self.request_until("spreading the leaders", Some(&pin), |catalog| {
+            let keyspace = catalog.keyspace_named(PLAIN);
+            keyspace.is_some_and(|one| catalog.lineages.get(one.lineage).pinned_leaders == layout)
+        })?;
+        self.wait(REBALANCE_NS)
     }
 
     fn split_tagged_keyspace(&mut self) -> CheckerResult {

@@ -48,16 +48,7 @@ pub(crate) async fn run(app: &mut App<'_>, command: KeyspaceCommand) -> CommandR
             };
             Box::pin(create(app, &admin, request, max_size)).await
         }
-        KeyspaceCommand::Alter(AlterArgs {
-            name,
-            max_size: Some(max_bytes),
-            ..
-        }) => {
-            sizes::set_quota(app, &admin, &name, max_bytes).await?;
-            let shown = show_one(app, &admin, &name).await;
-            shown.map_err(|failure| failure.after_change("the quota was changed"))
-        }
-        KeyspaceCommand::Alter(args) => Box::pin(alter::run(app, &admin, args)).await,
+        KeyspaceCommand::Alter(args) => Box::pin(change(app, &admin, args)).await,
         KeyspaceCommand::Show { name } => {
             let name = app.keyspace_or_selected(name);
             show_one(app, &admin, &name).await
@@ -92,6 +83,22 @@ pub(crate) async fn run(app: &mut App<'_>, command: KeyspaceCommand) -> CommandR
             Ok(CommandStatus::Success)
         }
     }
+}
+
+/// Runs `kv keyspace alter`. A quota and the layout of the leaders each have a call of their own.
+async fn change(app: &mut App<'_>, admin: &Admin, args: AlterArgs) -> CommandResult {
+    let done = if let Some(max_bytes) = args.max_size {
+        sizes::set_quota(app, admin, &args.name, max_bytes).await?;
+        "the quota was changed"
+    } else if let Some(layout) = &args.leaders {
+        sizes::set_leaders(app, admin, &args.name, layout).await?;
+        "the layout of the leaders was changed"
+    } else {
+        return Box::pin(alter::run(app, admin, args)).await;
+    };
+
+    let shown = show_one(app, admin, &args.name).await;
+    shown.map_err(|failure| failure.after_change(done))
 }
 
 async fn create(
@@ -249,6 +256,7 @@ pub(crate) async fn failover(
         no_max_lag: false,
         shards: None,
         max_size: None,
+        leaders: None,
         cancel: false,
         no_wait: false,
         wait,

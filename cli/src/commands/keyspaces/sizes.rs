@@ -31,6 +31,23 @@ pub(super) async fn set_quota(
     Ok(())
 }
 
+pub(super) async fn set_leaders(
+    app: &mut App<'_>,
+    admin: &Admin,
+    name: &str,
+    layout: &str,
+) -> Result<(), Failure> {
+    let change = control::change(admin, ResendPolicy::Safe, |node| async move {
+        let (keyspace, layout) = (name.to_owned(), layout.to_owned());
+        node.keyspace_leaders(wire::LeadersRequest { keyspace, layout })
+            .await
+    });
+    Box::pin(change).await?;
+
+    control::await_propagation(app, admin).await;
+    Ok(())
+}
+
 pub(super) async fn show(
     app: &mut App<'_>,
     admin: &Admin,
@@ -80,8 +97,25 @@ fn to_row(keyspace: &wire::Keyspace, size: Option<&wire::KeyspaceSize>) -> [Stri
         cell(format_size),
         cell(|size| human_format::bytes(size.backlog_bytes)),
         cell(|size| size.tombstones.to_string()),
-        super::options::format_options(keyspace),
+        format_options(keyspace, size),
     ]
+}
+
+fn format_options(keyspace: &wire::Keyspace, size: Option<&wire::KeyspaceSize>) -> String {
+    let leaders = size.and_then(
+        |size| match (size.leaders.as_str(), size.busy_zones.as_slice()) {
+            ("" | "auto", []) => None,
+            (pinned, []) => Some(format!("--leaders {pinned}")),
+            (_, zones) => Some(format!(
+                "(leaders spread by the load in {})",
+                zones.join(", ")
+            )),
+        },
+    );
+    let options = super::options::format_options(keyspace);
+    format!("{options} {}", leaders.unwrap_or_default())
+        .trim()
+        .to_owned()
 }
 
 fn format_size(size: &wire::KeyspaceSize) -> String {
@@ -102,6 +136,10 @@ fn format_size(size: &wire::KeyspaceSize) -> String {
 fn to_json(keyspace: &wire::Keyspace, size: Option<&wire::KeyspaceSize>) -> Value {
     let mut object = crate::json::keyspace(keyspace);
     if let Some((fields, size)) = object.as_object_mut().zip(size) {
+        if !size.leaders.is_empty() {
+            let leaders = json!({"layout": size.leaders, "busy_zones": size.busy_zones});
+            fields.insert("leaders".to_owned(), leaders);
+        }
         let size = json!({
             "keys": size.keys,
             "bytes": size.bytes,

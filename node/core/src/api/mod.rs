@@ -17,6 +17,7 @@ pub mod key_count;
 pub mod lease;
 pub mod link_delays;
 pub mod live_versions;
+pub mod load_judge;
 pub mod map_validation;
 pub mod message_relay;
 pub mod message_size;

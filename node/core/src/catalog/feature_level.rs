@@ -229,6 +229,9 @@ impl FeatureLevel {
     /// Links test their path with padded frames. Same level as `TTL_CHANGES`.
     pub const PADDED_LINKS: Self = Self::TTL_CHANGES;
 
+    /// The leaders of a keyspace gather on one node of each zone. Same level as `TTL_CHANGES`.
+    pub const GATHERED_LEADERS: Self = Self::TTL_CHANGES;
+
     /// The newest level that this release supports.
     pub const NEWEST: Self = Self::TTL_CHANGES;
 

@@ -9,6 +9,7 @@ use meridian_causal::ZoneId;
 
 use super::conflict_policy::ConflictPolicy;
 use super::feature_level::FeatureLevel;
+use super::leader_layout::LeaderLayout;
 use super::pop_policy::PopPolicy;
 use super::wan_settings::ReadLeases;
 use super::{Catalog, Keyspace, Mode};
@@ -72,6 +73,8 @@ pub struct LineageRecord {
     pub has_hash_tags: bool,
     /// The size of the live data at which growing writes are rejected.
     pub max_bytes: Option<u64>,
+    /// The layout of the leaders, if it does not depend on the load.
+    pub pinned_leaders: Option<LeaderLayout>,
 }
 
 /// The record of each lineage.

@@ -1,5 +1,5 @@
 //! Assigns each group the replica that should lead it, so that the leaders of a keyspace are spread
-//! evenly.
+//! evenly, unless they are gathered (`leader_gathering`).
 //!
 //! The assignment depends only on the catalog, so all nodes agree on it without a message. It equals the
 //! initial leaders of a new keyspace, and other keyspaces never change it.
@@ -21,6 +21,11 @@ impl Catalog {
             || self.members.reconfigurations.contains_key(&id)
         {
             return None;
+        }
+
+        let record = keyspace.groups.iter().find(|group| group.id == id)?;
+        if let Some(leader) = self.gathered_leader(record) {
+            return Some(leader);
         }
 
         // The unit that leads: a zone if the group spans zones, and otherwise a node.

@@ -10,6 +10,8 @@ pub mod grant_policy;
 mod keyspace_alter;
 pub mod keyspace_settings;
 mod leader_balance;
+mod leader_gathering;
+pub mod leader_layout;
 pub mod lease_grace_period;
 pub mod lease_transfer;
 pub mod losses;
@@ -113,6 +115,8 @@ pub struct Catalog {
     pub user_rates: BTreeMap<String, u32>,
     /// The highest epoch that a group of a deleted keyspace has had.
     pub deleted_epoch: u32,
+    /// The nodes whose load keeps the leaders in their zones spread.
+    pub busy_nodes: std::collections::BTreeSet<NodeId>,
 }
 
 /// The catalog's record of a node.

@@ -80,6 +80,7 @@ pub(super) fn apply(catalog: &mut Catalog, op: ControlOp) -> Result<Response, Er
         ControlOp::Verdict(verdict) => node_failures::apply_verdict(catalog, verdict),
         ControlOp::ReplaceReplica(plan) => replica_replacement::start_replacement(catalog, plan),
         ControlOp::RequireGrants(required) => catalog.grants_required = required,
+        ControlOp::Leaders(change) => catalog.change_leaders(change)?,
         // Unreachable: users are stored outside the catalog, and the caller handles these commands.
         ControlOp::Users(_) | ControlOp::SetQuota(_) => {}
     }

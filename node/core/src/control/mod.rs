@@ -47,6 +47,7 @@ use crate::api::request::{KeyspaceChange, Response, WanChange};
 use crate::api::users::UsersRequest;
 use crate::api::write::ProposalWaiter;
 use crate::catalog::feature_level::FeatureLevel;
+use crate::catalog::leader_layout::LeaderChange;
 use crate::catalog::quotas::QuotaChange;
 use crate::catalog::users::Users;
 use crate::catalog::{Catalog, GroupReport};
@@ -174,6 +175,8 @@ pub(crate) enum ControlOp {
     RequireGrants(bool),
     /// Sets or removes a size quota or a rate limit.
     SetQuota(QuotaChange),
+    /// Changes what determines whether leaders are gathered or spread.
+    Leaders(LeaderChange),
 }
 
 impl ControlOp {

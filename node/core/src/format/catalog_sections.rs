@@ -23,6 +23,8 @@ const LOSSES: u16 = 4;
 const SIZE_QUOTAS: u16 = 5;
 const USER_RATES: u16 = 6;
 const DELETED_EPOCH: u16 = 7;
+const PINNED_LEADERS: u16 = 8;
+const BUSY_NODES: u16 = 9;
 
 /// The encoded sections of a catalog, by number.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -45,6 +47,11 @@ impl CatalogSections {
         );
         sections.insert(USER_RATES, &catalog.user_rates);
         sections.insert(DELETED_EPOCH, &catalog.deleted_epoch);
+        sections.insert(
+            PINNED_LEADERS,
+            &catalog.lineages.column(|record| record.pinned_leaders),
+        );
+        sections.insert(BUSY_NODES, &catalog.busy_nodes);
         sections
     }
 
@@ -67,6 +74,12 @@ impl CatalogSections {
                     .set_column(record::decode_body(bytes)?, |record| &mut record.max_bytes),
                 USER_RATES => catalog.user_rates = record::decode_body(bytes)?,
                 DELETED_EPOCH => catalog.deleted_epoch = record::decode_body(bytes)?,
+                PINNED_LEADERS => catalog
+                    .lineages
+                    .set_column(record::decode_body(bytes)?, |record| {
+                        &mut record.pinned_leaders
+                    }),
+                BUSY_NODES => catalog.busy_nodes = record::decode_body(bytes)?,
                 unknown => {
                     return Err(RecordError::body(format!(
                         "the catalog has section {unknown}, which a newer release wrote; run that release"

@@ -11,6 +11,7 @@ use crate::api::request::{KeyspaceAlter, KeyspaceChange, KeyspaceCreate};
 use crate::api::users::UsersRequest;
 use crate::catalog::GroupReport;
 use crate::catalog::feature_level::FeatureLevel;
+use crate::catalog::leader_layout::LeaderChange;
 use crate::catalog::quotas::QuotaChange;
 use crate::control::{ControlOp, FailureVerdict, MirrorMovePlan, ReplacementPlan};
 use crate::ids::{GroupId, KeyspaceId, NodeId, ReplicaId};
@@ -86,6 +87,7 @@ pub(crate) enum WireOp {
     BootstrapRecord(Vec<u8>),
     RequireGrants(bool),
     SetQuota(QuotaChange),
+    Leaders(LeaderChange),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -121,6 +123,7 @@ macro_rules! convert_op {
             BootstrapRecord(record)
             RequireGrants(required)
             SetQuota(change)
+            Leaders(change)
         ], $($arms)* }
     };
     (@match $op:expr, $from:ident => $to:ident, [$($variant:ident $fields:tt)*], $($arms:tt)*) => {

@@ -21,6 +21,7 @@ use crate::api::transaction::{Transaction, ViewHandle};
 use crate::api::transaction_log::LogQuery;
 use crate::api::users::UsersRequest;
 use crate::catalog::GroupReport;
+use crate::catalog::leader_layout::LeaderChange;
 use crate::catalog::quotas::QuotaChange;
 use crate::ids::{GroupId, KeyspaceId, ShardId};
 
@@ -107,6 +108,7 @@ pub(crate) enum WireRequest<'a> {
     },
     TransactionLog(LogQuery),
     SetQuota(QuotaChange),
+    Leaders(LeaderChange),
 }
 
 /// The requests of backups and restores, both to shards and to the control group.
@@ -216,6 +218,7 @@ fn encode_control_request(request: ControlRequest) -> WireRequest<'static> {
         ControlRequest::Users(request) => WireRequest::Users(request),
         ControlRequest::Wan(change) => WireRequest::SetWan(Box::new(change.into())),
         ControlRequest::SetQuota(change) => WireRequest::SetQuota(change),
+        ControlRequest::Leaders(change) => WireRequest::Leaders(change),
         ControlRequest::UpgradeFinish => WireRequest::UpgradeFinish,
         ControlRequest::GroupReport {
             group,
@@ -297,6 +300,7 @@ impl From<WireRequest<'_>> for Request {
             Wire::Nodes(request) => ControlRequest::Nodes(request).into(),
             Wire::Users(request) => ControlRequest::Users(request).into(),
             Wire::SetQuota(change) => ControlRequest::SetQuota(change).into(),
+            Wire::Leaders(change) => ControlRequest::Leaders(change).into(),
             Wire::UpgradeFinish => ControlRequest::UpgradeFinish.into(),
             Wire::GroupReport {
                 group,

@@ -254,7 +254,11 @@ impl Core {
         group.download = SnapshotDownload::load(id, &*self.node.engine)?;
         group.opened_ns = self.node.now.mono_ns;
         group.update_zones(&self.node.catalog, &self.node.config.injected_bugs);
-        if group.is_only_voter() || (fresh && record.initial_voters.first() == Some(&replica)) {
+        let gathered = self.node.catalog.gathered_leader(record);
+        let first_leader = gathered
+            .filter(|leader| record.initial_voters.contains(leader))
+            .or_else(|| record.initial_voters.first().copied());
+        if group.is_only_voter() || (fresh && first_leader == Some(replica)) {
             group.campaign(&mut self.rng);
         }
         group.override_election_timeout(&mut self.rng);

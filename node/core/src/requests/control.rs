@@ -29,6 +29,7 @@ impl Core {
             }
             ControlRequest::Users(request) => ControlOp::Users(request),
             ControlRequest::SetQuota(change) => ControlOp::SetQuota(change),
+            ControlRequest::Leaders(change) => ControlOp::Leaders(change),
             ControlRequest::Wan(change) => ControlOp::Wan {
                 change,
                 nonce: self.rng.random(),

@@ -38,17 +38,19 @@ impl RequestTracker {
     }
 
     /// Returns the presumed leader of a group. For a group on this core, that is the leader that
-    /// the replica knows. Otherwise it is the last reported leader, or else the nearest voter
-    /// that is up, preferably one that is not stopping.
+    /// the replica knows. Otherwise it is the last reported leader, the voter on which
+    /// leaders gather, or else the nearest voter that is up, preferably one that is not stopping.
     pub(crate) fn presumed_leader(&self, node: &NodeContext, group: GroupId) -> Option<NodeId> {
         if let Some(known) = self.leaders.local.get(&group) {
             return *known;
         }
-        let voters = &node.group_record(group)?.voters;
+        let record = node.group_record(group)?;
+        let voters = &record.voters;
         let hint = self.leaders.hints.get(&group).copied();
         let is_up = |voter: &NodeId| !node.is_down(*voter);
         let stays_up = |voter: &NodeId| is_up(voter) && !self.avoided_nodes.contains(voter);
         hint.filter(|hint| is_up(hint) && voters.iter().any(|voter| voter.node() == *hint))
+            .or_else(|| Some(node.catalog.gathered_leader(record)?.node()).filter(stays_up))
             .or_else(|| node.nearest_voter(group, stays_up))
             .or_else(|| node.nearest_voter(group, is_up))
             .or_else(|| node.nearest_voter(group, |_| true))

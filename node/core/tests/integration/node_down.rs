@@ -304,6 +304,7 @@ const fn is_page_fetch(request: &InternalRequest) -> bool {
 #[test]
 fn cut_on_demand_skips_a_node_that_is_down_but_not_a_zone() {
     let mut world = mirrored_cluster(3);
+    world.await_gathered_leaders();
     let cut_now = |world: &mut SimulatedZones| {
         world.run(SETTLE_MS);
         let (keyspace, request) = (world.keyspace(0), MirrorRequest::CutNow);

@@ -93,6 +93,7 @@ audit_targets! {
     UserExportRequest: _request => "all users and roles".to_owned();
     UserImportRequest: request => format!("user {}", request.user.unwrap_or_default().name);
     MaxSizeRequest: request => format!("{} {} bytes", request.keyspace, request.max_bytes);
+    LeadersRequest: request => format!("{} {}", request.keyspace, request.layout);
     RateLimitRequest: request => format!("user {} {} per second", request.user, request.per_second);
     FaultBlockRequest: request => format_zone_pair(&request.from, &request.to);
     FaultHealRequest: request => format_zone_pair(&request.from, &request.to);
@@ -158,8 +159,9 @@ const fn audited_method<T: AuditTarget>(
     }
 }
 
-const AUDITED_METHODS: [AuditedMethod; 40] = [
+const AUDITED_METHODS: [AuditedMethod; 41] = [
     audited_method::<pb::MaxSizeRequest>(USAGE, "SetMaxSize"),
+    audited_method::<pb::LeadersRequest>(USAGE, "SetLeaders"),
     audited_method::<pb::RateLimitRequest>(USAGE, "SetRateLimit"),
     admin_method::<pb::KeyspaceCreateRequest>("KeyspaceCreate"),
     admin_method::<pb::KeyspaceAlterRequest>("KeyspaceAlter"),

@@ -17,6 +17,7 @@ pub(crate) mod clocks;
 pub mod cluster_file;
 pub(crate) mod keyspace_policy;
 pub(crate) mod keyspace_settings;
+pub(crate) mod leader_layout;
 pub(crate) mod leases;
 pub(crate) mod maps;
 pub mod members;

@@ -3,14 +3,15 @@
 use std::io;
 use std::path::Path;
 
+use crate::support::cgroup::{self, read_optional};
+
 /// cgroup v1 reports the absence of a limit as a number close to 2^63.
 const UNLIMITED_BYTES: u64 = 1 << 62;
 
 /// Returns the lowest memory limit of this process's cgroup and its ancestors, or `None` if there is
 /// none. A limit that cannot be read is logged and ignored.
 pub(super) fn cgroup_limit_bytes() -> Option<u64> {
-    let limit = read_optional(Path::new("/proc/self/cgroup"))
-        .and_then(|own| lowest_limit(Path::new("/sys/fs/cgroup"), &own.unwrap_or_default()));
+    let limit = cgroup::memberships().and_then(|own| lowest_limit(Path::new(cgroup::ROOT), &own));
     limit.unwrap_or_else(|error| {
         tracing::warn!(%error, "cannot read the cgroup's memory limit; if there is one, set memory_limit_bytes");
         None
@@ -18,28 +19,12 @@ pub(super) fn cgroup_limit_bytes() -> Option<u64> {
 }
 
 /// Returns the lowest limit for `memberships`, the text of `/proc/self/cgroup`.
-///
-/// A container may see only its own cgroup, mounted at `root`, while its membership names the path
-/// on the host. The search upward then ends at the right file.
 fn lowest_limit(root: &Path, memberships: &str) -> io::Result<Option<u64>> {
     let mut limits = Vec::new();
-    for line in memberships.lines() {
-        let mut fields = line.splitn(3, ':').skip(1);
-        let (Some(controllers), Some(path)) = (fields.next(), fields.next()) else {
-            continue;
-        };
+    for directory in cgroup::directories(root, memberships, "memory") {
         // Above `memory.high`, the kernel throttles a process until it misses its deadlines.
-        let (mount, files): (_, &[&str]) = if controllers.is_empty() {
-            (root.to_owned(), &["memory.max", "memory.high"])
-        } else if controllers.split(',').any(|name| name == "memory") {
-            (root.join("memory"), &["memory.limit_in_bytes"])
-        } else {
-            continue;
-        };
-        for group in Path::new(path.trim_start_matches('/')).ancestors() {
-            for file in files {
-                limits.extend(read_limit(&mount.join(group).join(file))?);
-            }
+        for file in ["memory.max", "memory.high", "memory.limit_in_bytes"] {
+            limits.extend(read_limit(&directory.join(file))?);
         }
     }
     Ok(limits.into_iter().min())
@@ -53,14 +38,6 @@ fn read_limit(path: &Path) -> io::Result<Option<u64>> {
         io::Error::other(format!("{} does not contain a number", path.display()))
     })?;
     Ok(Some(bytes).filter(|bytes| *bytes < UNLIMITED_BYTES))
-}
-
-fn read_optional(path: &Path) -> io::Result<Option<String>> {
-    match std::fs::read_to_string(path) {
-        Ok(text) => Ok(Some(text)),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(error),
-    }
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ use meridian_core::ids::KeyspaceId;
 use meridian_proto::admin::v1::KeyspaceSize;
 use meridian_proto::peer::v1::ReplicaSize;
 
+use crate::convert::leader_layout;
 use crate::core_client::CoreClient;
 use crate::limits::USAGE_REPORT_TIMEOUT;
 
@@ -89,6 +90,9 @@ pub(crate) fn total(
         tombstones: best.values().map(|replica| replica.tombstones).sum(),
         backlog_bytes: own.iter().map(|replica| replica.backlog_bytes).sum(),
         max_bytes: catalog.max_bytes(keyspace),
+        leaders: leader_layout::to_wire(catalog.lineages.get(keyspace.lineage).pinned_leaders)
+            .to_owned(),
+        busy_zones: leader_layout::busy_zones(catalog, keyspace),
         complete: best.len() == usize::from(keyspace.shards)
             && best.values().all(|replica| replica.complete),
     }

@@ -1,12 +1,13 @@
-//! Tests that leaders return to a node after it has lost them.
+//! Tests that leaders gather or spread, and return to a node after it has lost them.
 
-use meridian_core::Input;
 use meridian_core::api::node_condition::NodeCondition;
-use meridian_core::api::request::Request;
+use meridian_core::api::request::{ControlRequest, Request};
 use meridian_core::catalog::Mode;
+use meridian_core::catalog::leader_layout::{LeaderChange, LeaderLayout};
 use meridian_core::config::InjectedBugs;
 use meridian_core::error::EffectStatus;
 use meridian_core::ids::{KeyspaceId, ShardId};
+use meridian_core::{Error, Input};
 use meridian_sim::node::node_id;
 use meridian_sim::scenario::Topology;
 use meridian_sim::wan::requests::{KeyspaceSpec, benchmark_delay_ms, check, put};
@@ -19,16 +20,49 @@ const ONE_BY_THREE: Topology = Topology {
     nodes_per_zone: 3,
 };
 
-/// Starts three nodes, and restarts the first, which then leads nothing.
-fn after_restart(topology: Topology, mode: Mode) -> (WanCluster, KeyspaceId) {
-    let mut cluster = WanCluster::new(topology, benchmark_delay_ms, InjectedBugs::default());
+fn create(cluster: &mut WanCluster, name: &str, mode: Mode) -> KeyspaceId {
     let spec = KeyspaceSpec {
         mode,
         home: None,
         shards: SHARDS,
         ..KeyspaceSpec::SYNC
     };
-    let keyspace = spec.create(&mut cluster, "orders").unwrap();
+    spec.create(cluster, name).unwrap()
+}
+
+fn change(cluster: &mut WanCluster, change: LeaderChange) -> Result<(), Error> {
+    let id = cluster.submit(0, Request::from(ControlRequest::Leaders(change)));
+    cluster.run(1_000);
+    cluster.take_response(id).unwrap().map(drop)
+}
+
+fn pin(cluster: &mut WanCluster, name: &str, layout: Option<LeaderLayout>) -> Result<(), Error> {
+    change(
+        cluster,
+        LeaderChange::Pin {
+            name: name.to_owned(),
+            layout,
+        },
+    )
+}
+
+fn report(cluster: &mut WanCluster, node: usize, is_busy: bool) {
+    change(
+        cluster,
+        LeaderChange::Load {
+            node: node_id(node),
+            is_busy,
+        },
+    )
+    .unwrap();
+}
+
+/// Starts three nodes with spread leaders, and restarts the first, which then leads nothing.
+fn after_restart(topology: Topology, mode: Mode) -> (WanCluster, KeyspaceId) {
+    let mut cluster = WanCluster::new(topology, benchmark_delay_ms, InjectedBugs::default());
+    let keyspace = create(&mut cluster, "orders", mode);
+    pin(&mut cluster, "orders", Some(LeaderLayout::Spread)).unwrap();
+    cluster.run(30_000);
     assert_eq!(led(&cluster, keyspace), [3, 3, 3]);
 
     cluster.stop(0);
@@ -103,4 +137,43 @@ fn node_that_is_about_to_stop_gets_no_leaders_back() {
     }
     cluster.run(45_000);
     assert_eq!(led(&cluster, keyspace)[0], 0);
+}
+
+#[test]
+fn new_keyspaces_gather_on_different_nodes_from_the_start() {
+    let mut cluster = WanCluster::new(ONE_BY_THREE, benchmark_delay_ms, InjectedBugs::default());
+    let keyspaces = ["a", "b", "c"].map(|name| create(&mut cluster, name, Mode::Async));
+    let mut layouts = keyspaces.map(|keyspace| led(&cluster, keyspace));
+    layouts.sort_unstable();
+    assert_eq!(layouts, [[0, 0, 9], [0, 9, 0], [9, 0, 0]]);
+}
+
+#[test]
+fn leaders_spread_while_any_node_is_busy_unless_they_are_pinned() {
+    let mut cluster = WanCluster::new(ONE_BY_THREE, benchmark_delay_ms, InjectedBugs::default());
+    let [auto, pinned] = ["auto", "pinned"].map(|name| create(&mut cluster, name, Mode::Async));
+    pin(&mut cluster, "pinned", Some(LeaderLayout::Gathered)).unwrap();
+    let gathered = [auto, pinned].map(|keyspace| led(&cluster, keyspace));
+
+    report(&mut cluster, 1, true);
+    report(&mut cluster, 2, true);
+    report(&mut cluster, 1, false);
+    write_for(&mut cluster, auto, 1, 30);
+    assert_eq!(
+        [led(&cluster, auto), led(&cluster, pinned)],
+        [[3, 3, 3], gathered[1]]
+    );
+
+    report(&mut cluster, 2, false);
+    write_for(&mut cluster, auto, 1, 30);
+    assert_eq!(led(&cluster, auto), gathered[0]);
+}
+
+#[test]
+fn layout_of_an_unknown_keyspace_cannot_be_pinned() {
+    let mut cluster = WanCluster::new(ONE_BY_THREE, benchmark_delay_ms, InjectedBugs::default());
+    assert_eq!(
+        pin(&mut cluster, "absent", None),
+        Err(Error::KeyspaceNotFound)
+    );
 }

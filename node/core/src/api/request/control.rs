@@ -8,6 +8,7 @@ use crate::api::node_requests::NodeRequest;
 use crate::api::users::UsersRequest;
 use crate::catalog::GroupReport;
 use crate::catalog::feature_level::FeatureLevel;
+use crate::catalog::leader_layout::LeaderChange;
 use crate::catalog::quotas::QuotaChange;
 use crate::ids::{GroupId, KeyspaceId};
 
@@ -36,6 +37,8 @@ pub enum ControlRequest {
     Wan(WanChange),
     /// Sets or removes a size quota or a rate limit.
     SetQuota(QuotaChange),
+    /// Changes what determines whether leaders are gathered or spread.
+    Leaders(LeaderChange),
     /// Raises the cluster's feature level to that of the new release, which every node must run
     /// from now on.
     UpgradeFinish,
@@ -71,6 +74,7 @@ impl ControlRequest {
             Self::Users(_) => FeatureLevel::USERS,
             Self::Wan(_) => FeatureLevel::WAN,
             Self::SetQuota(_) => FeatureLevel::QUOTAS,
+            Self::Leaders(_) => FeatureLevel::GATHERED_LEADERS,
             // An upgrade is checked against the nodes' releases instead, and the sender of a report
             // checks the level of that report.
             Self::UpgradeFinish

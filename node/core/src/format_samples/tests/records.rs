@@ -174,6 +174,12 @@ fn catalog_sections(records: &mut Records) {
     });
     records.catalog_section(6, |catalog| catalog.user_rates = generate(0));
     records.catalog_section(7, |catalog| catalog.deleted_epoch = 5);
+    records.catalog_section(8, |catalog| {
+        catalog
+            .lineages
+            .set_column(generate(0), |record| &mut record.pinned_leaders);
+    });
+    records.catalog_section(9, |catalog| catalog.busy_nodes = generate(0));
 }
 
 /// Returns a catalog with all the fields that `level` stores, apart from the sections.

@@ -81,6 +81,8 @@ fn check_other_enums(file: &mut SampleFile) {
         format::control_op::RestoreOp,
         format::control_op::WireOp,
         catalog::quotas::QuotaChange,
+        catalog::leader_layout::LeaderChange,
+        catalog::leader_layout::LeaderLayout,
         format::keyspace_change::WireWanChange,
         format::request::WireBackupRequest<'static>,
         format::request::WireRequest<'static>,

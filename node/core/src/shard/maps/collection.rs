@@ -210,7 +210,9 @@ impl<'e> Collection<'_, 'e> {
         }
         // The old index has the few candidates, however many records earlier clears have left.
         let is_tiny_scan = self.bugs.tiny_collections.is_on() && self.summary.fields % 2 == 1;
-        if only_hides && is_small(*self.summary) && !is_tiny_scan {
+        // An index that omits a field would fail an assertion here before any client has read it.
+        let is_index_wrong = self.bugs.index_skips_readded.is_on();
+        if only_hides && is_small(*self.summary) && !is_tiny_scan && !is_index_wrong {
             let mut names = Vec::new();
             self.index.visit(self.work, &[], &mut |name| {
                 names.push(name.clone());

@@ -56,6 +56,11 @@ impl SimulatedZones {
         cores::finish_upgrade(self);
     }
 
+    /// Runs until the leaders have moved, which they do 20 s after an upgrade.
+    pub(crate) fn await_gathered_leaders(&mut self) {
+        self.run(30_000);
+    }
+
     /// Announces to every node that all nodes run this release.
     pub(crate) fn announce_release(&mut self) {
         cores::announce_release(self);

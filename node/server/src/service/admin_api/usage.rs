@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use az::SaturatingAs;
 use meridian_core::api::request::ControlRequest;
+use meridian_core::catalog::leader_layout::LeaderChange;
 use meridian_core::catalog::quotas::QuotaChange;
 use meridian_core::ids::NodeId;
 use meridian_proto::admin::v1 as pb;
@@ -204,6 +205,33 @@ impl Usage for AdminService {
         let max_bytes = (max_bytes > 0).then_some(max_bytes);
         self.set_quota(QuotaChange::KeyspaceSize { name, max_bytes }, ctx)
             .await
+    }
+
+    async fn set_leaders(
+        &self,
+        request: Request<pb::LeadersRequest>,
+    ) -> Result<Response<pb::LimitResponse>, Status> {
+        let ctx = authorize_operator(&request)?;
+        let pb::LeadersRequest {
+            keyspace: name,
+            layout,
+        } = request.into_inner();
+        let layout = crate::convert::leader_layout::from_wire(&layout).map_err(to_status)?;
+
+        let change = LeaderChange::Pin {
+            name: name.clone(),
+            layout,
+        };
+        let request = ControlRequest::Leaders(change).into();
+        let sent = catalog_change::send(&self.calls, &request, Resend::UntilDecided, ctx).await;
+        sent.map_err(|failed| to_status(failed.into_error()))?;
+
+        let applied = self.await_catalog(ctx.1, |catalog| {
+            let found = catalog.keyspace_named(&name);
+            found.is_some_and(|found| catalog.lineages.get(found.lineage).pinned_leaders == layout)
+        });
+        applied.await.map_err(to_status)?;
+        Ok(Response::new(pb::LimitResponse {}))
     }
 
     async fn set_rate_limit(
