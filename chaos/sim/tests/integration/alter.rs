@@ -14,10 +14,10 @@ use meridian_core::marks::Mark;
 use meridian_sim::injected_bugs::InjectedBug;
 use meridian_sim::nemesis::FaultKind;
 use meridian_sim::run::{RunReport, run};
-use meridian_sim::scenario::{RunOptions, ScenarioToggle, Topology};
+use meridian_sim::scenario::{RunOptions, Scenario, ScenarioToggle, Topology};
 use meridian_sim::trace::TraceWriter;
 
-use crate::situations::expect_survived;
+use crate::situations::{expect_survived, expect_survived_among};
 
 fn run_seed(seed: u64, mode: Mode, topology: Topology, injected_bugs: InjectedBugs) -> RunReport {
     let options = RunOptions {
@@ -100,8 +100,11 @@ fn guarantees_hold_when_a_single_zone_keyspace_is_altered() {
 /// data may lose it before the switchover.
 #[test]
 fn guarantees_hold_when_a_zone_loses_its_disks_during_an_alter() {
+    let is_likely = |Scenario { faults, .. }: &Scenario| {
+        faults.is_aimed && faults.is_enabled(FaultKind::WipeZone)
+    };
     for topology in [Topology::THREE_BY_ONE, Topology::THREE_BY_THREE] {
-        expect_survived(altered(Mode::Sync, topology), |stats| {
+        expect_survived_among(altered(Mode::Sync, topology), is_likely, |stats| {
             stats.faults.contains_key(&FaultKind::WipeZone)
                 && stats.marks.has_reached(Mark::WipeRecordedDuringAlter)
         });

@@ -5,22 +5,38 @@
 
 use meridian_core::marks::Mark;
 use meridian_sim::run::run;
-use meridian_sim::scenario::RunOptions;
+use meridian_sim::scenario::{RunOptions, Scenario};
 use meridian_sim::trace::TraceWriter;
 use meridian_sim::world::RunStats;
 
 /// The number of seeds after which a search fails. It stops at the first match, so few of them run.
-const SEEDS_MAX: u64 = 80;
+const SEEDS_MAX: usize = 80;
+
+/// The number of scenarios among which a search chooses its seeds. Drawing one takes no simulation.
+const SCENARIOS_MAX: u64 = 10_000;
 
 /// Runs seeds, starting with that of `options`, until one has the situation. All of them must pass.
 #[track_caller]
 pub(crate) fn expect_survived(options: RunOptions, has_occurred: impl Fn(&RunStats) -> bool) {
-    let has_situation = |seed| {
-        let report = run(RunOptions { seed, ..options }, TraceWriter::default());
+    expect_survived_among(options, |_| true, has_occurred);
+}
+
+/// Like [`expect_survived`], but runs only the seeds whose scenario makes the situation likely.
+#[track_caller]
+pub(crate) fn expect_survived_among(
+    options: RunOptions,
+    is_likely: impl Fn(&Scenario) -> bool,
+    has_occurred: impl Fn(&RunStats) -> bool,
+) {
+    let has_situation = |options| {
+        let report = run(options, TraceWriter::default());
         assert_eq!(report.failure_line(), None);
         has_occurred(&report.stats)
     };
-    let is_found = (options.seed..options.seed + SEEDS_MAX).any(has_situation);
+    let seeds =
+        (options.seed..options.seed + SCENARIOS_MAX).map(|seed| RunOptions { seed, ..options });
+    let likely = seeds.filter(|options| is_likely(&Scenario::draw(options)));
+    let is_found = likely.take(SEEDS_MAX).any(has_situation);
     assert!(is_found, "none of {SEEDS_MAX} seeds has the situation");
 }
 
