@@ -1,4 +1,4 @@
-//! The disk of a simulated node. It stores records and value log files, and a crash can lose any
+//! The disk of a simulated node. It stores records, value log files and a journal, and a crash can lose any
 //! data that was not synced.
 //!
 //! The size thresholds for values and files are tiny, so a few simulated seconds exercise behavior
@@ -10,10 +10,10 @@ use std::sync::Arc;
 use az::SaturatingAs;
 use meridian_causal::parse_integer;
 use meridian_core::config::InjectedBugs;
-use meridian_core::log::value_locator;
+use meridian_core::log::{streams, value_locator};
 use meridian_storage::{
-    Batch, Durability, Engine, InjectedValueBugs, MemoryEngine, MemoryFiles, StorageError,
-    ValueFileBackend, ValueLogEngine, ValueLogOptions,
+    Batch, Durability, Engine, FileBackend, InjectedJournalBugs, InjectedValueBugs, JournalEngine,
+    JournalOptions, MemoryEngine, MemoryFiles, StorageError, ValueLogEngine, ValueLogOptions,
 };
 use rand::rngs::SmallRng;
 
@@ -22,21 +22,43 @@ use crate::rng::RandomDraws;
 /// The file and the offset of a stored value.
 pub type ValueLocation = (u32, u32);
 
-/// The number of writes between two runs of value log garbage collection.
+/// The number of writes between two runs of value log garbage collection, and of the journal's maintenance.
 const GC_INTERVAL_WRITES: u64 = 16;
+
+const SECTOR_BYTES: usize = 32;
 
 /// An in-memory disk with the storage engine on top of it, including the value log files that hold
 /// large values. It can simulate crashes, failed writes and corruption.
 pub struct SimDisk {
     records: Arc<MemoryEngine>,
     files: Arc<MemoryFiles>,
+    segments: Arc<MemoryFiles>,
+    journal: Arc<JournalEngine>,
     engine: Arc<ValueLogEngine>,
     injected_bugs: InjectedBugs,
     writes: u64,
 }
 
+fn open_journal(records: &Arc<MemoryEngine>, segments: &Arc<MemoryFiles>) -> Arc<JournalEngine> {
+    let options = JournalOptions {
+        is_stream_key: streams::is_stream_key,
+        locate: value_locator::locate,
+        value_bytes_min: 16,
+        page_bytes: 8 * SECTOR_BYTES,
+        segment_bytes: 32 << 10,
+        budget_bytes: 128 << 10,
+        stream_records_max: 1 << 10,
+        accept_torn_frame: false,
+        injected_bugs: InjectedJournalBugs::default(),
+    };
+    #[expect(clippy::expect_used, reason = "the panic fails the run")]
+    let journal = JournalEngine::open(Arc::clone(records) as _, Arc::clone(segments) as _, options)
+        .expect("a journal must open after any crash");
+    Arc::new(journal)
+}
+
 fn open_engine(
-    records: &Arc<MemoryEngine>,
+    records: &Arc<JournalEngine>,
     files: &Arc<MemoryFiles>,
     injected_bugs: InjectedBugs,
 ) -> Arc<ValueLogEngine> {
@@ -51,7 +73,7 @@ fn open_engine(
             skip_back_refs: injected_bugs.collect_referenced_values,
         },
     };
-    let files: Arc<dyn ValueFileBackend> = Arc::clone(files) as Arc<dyn ValueFileBackend>;
+    let files: Arc<dyn FileBackend> = Arc::clone(files) as Arc<dyn FileBackend>;
     let records: Arc<dyn Engine> = Arc::clone(records) as Arc<dyn Engine>;
     #[expect(
         clippy::expect_used,
@@ -65,9 +87,12 @@ fn open_engine(
 impl SimDisk {
     /// Creates an empty disk.
     pub fn new(injected_bugs: InjectedBugs) -> Self {
-        let (records, files) = (Arc::default(), Arc::default());
+        let (records, files, segments) = (Arc::default(), Arc::default(), Arc::default());
+        let journal = open_journal(&records, &segments);
         Self {
-            engine: open_engine(&records, &files, injected_bugs),
+            engine: open_engine(&journal, &files, injected_bugs),
+            journal,
+            segments,
             records,
             files,
             injected_bugs,
@@ -80,19 +105,36 @@ impl SimDisk {
         &self.engine
     }
 
-    /// Writes a batch as a real node does, and periodically garbage-collects a value log file.
+    /// Writes a batch as a real node does, and periodically does the engine's background work.
     pub fn write(&mut self, batch: &Batch, durability: Durability) -> Result<(), StorageError> {
         self.engine.write(batch, durability)?;
         self.writes += 1;
         if self.writes.is_multiple_of(GC_INTERVAL_WRITES) {
             self.engine.collect_garbage(false, &mut || {})?;
+            self.journal.maintain(false, &|| Ok(()))?;
         }
         Ok(())
     }
 
-    /// Returns the number of batches that a crash could lose now. See [`MemoryEngine::unsynced`].
+    /// Returns the number of batches that a crash could lose now.
     pub fn unsynced(&self) -> usize {
-        self.records.unsynced()
+        if self.journal.is_active() {
+            self.journal.unsynced()
+        } else {
+            self.records.unsynced()
+        }
+    }
+
+    /// Returns the position that [`Engine::synced_to`] reaches once `batch`, if it is written next, is
+    /// durable. Returns `None` if the write would have no effect.
+    pub fn position_of(&self, batch: &Batch) -> Option<u64> {
+        let ahead = if self.journal.is_active() {
+            0
+        } else {
+            self.unsynced()
+        };
+        let has_effect = !batch.is_empty() && self.engine.damaged_records().is_ok();
+        has_effect.then(|| self.engine.synced_to() + ahead.saturating_as::<u64>() + 1)
     }
 
     /// Finishes the background reads in progress, and sets whether later ones last until the next call.
@@ -100,9 +142,14 @@ impl SimDisk {
         self.records.hold_background_reads(is_held);
     }
 
-    /// Makes the next write fail with `error`. See [`MemoryEngine::fail_next_write`].
-    pub fn fail_next_write(&self, error: StorageError) {
-        self.records.fail_next_write(error);
+    /// Makes the next write that reaches the disk fail with an unknown outcome.
+    pub fn fail_next_write(&self) {
+        if self.journal.is_active() && !self.writes.is_multiple_of(3) {
+            self.segments.fail_after((self.writes % 2).saturating_as());
+        } else {
+            let detail = "injected".to_owned();
+            self.records.fail_next_write(StorageError::Io { detail });
+        }
     }
 
     /// Flips a byte in one of the values of the record at `key`. Returns false if the record has no
@@ -144,23 +191,48 @@ impl SimDisk {
         self.files.restore();
     }
 
-    /// Simulates a power loss that keeps the first `keep_unsynced` unsynced batches, and reopens
-    /// the engine. See [`MemoryEngine::crash`].
-    pub fn crash(&mut self, keep_unsynced: usize) {
-        self.records.crash(keep_unsynced);
-        self.restart();
-    }
+    /// Simulates a power loss, and reopens the engine. Returns the number of batches that were lost.
+    pub fn crash(&mut self, rng: &mut SmallRng) -> usize {
+        let (unsynced, synced_to) = (self.unsynced(), self.engine.synced_to());
+        let had_journal = self.journal.is_active();
+        if had_journal {
+            // The power fails during an fsync, so its result does not matter.
+            self.segments.fail_after(1);
+            drop(self.journal.write(&Batch::new(), Durability::Synced));
+        }
+        let is_torn = had_journal && rng.chance(0.5);
+        let share = if is_torn { rng.index(150) } else { 100 };
+        let is_written = || !is_torn || rng.chance(0.8);
+        self.segments
+            .crash_by_sector(SECTOR_BYTES, |bytes| bytes * share / 100, is_written);
 
-    /// Simulates a power loss on a disk that persisted writes out of order, and reopens the engine.
-    /// Returns the number of unsynced batches that survive. See [`MemoryEngine::crash_scattered`].
-    pub fn crash_scattered(&mut self, is_persisted: impl FnMut(&usize) -> bool) -> usize {
-        let kept = self.records.crash_scattered(is_persisted);
-        self.restart();
-        kept
-    }
-
-    fn restart(&mut self) {
+        let kept = self.crash_tables(rng);
         self.files.crash();
-        self.engine = open_engine(&self.records, &self.files, self.injected_bugs);
+        self.journal = open_journal(&self.records, &self.segments);
+        self.engine = open_engine(&self.journal, &self.files, self.injected_bugs);
+        if had_journal {
+            unsynced * usize::from(self.engine.synced_to() == synced_to)
+        } else {
+            unsynced - kept
+        }
+    }
+
+    /// Returns the number of unsynced writes to the tables that survive.
+    fn crash_tables(&self, rng: &mut SmallRng) -> usize {
+        let unsynced = self.records.unsynced();
+        let keep = match rng.between(0, 4) {
+            0 => 0,
+            1 => unsynced,
+            _ => rng.index(unsynced + 1),
+        };
+        if rng.chance(0.2) {
+            // The last batch to keep is torn, although some later batches may be intact.
+            return self
+                .records
+                .crash_scattered(|position| position + 1 != keep);
+        }
+
+        self.records.crash(keep);
+        keep
     }
 }

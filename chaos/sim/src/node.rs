@@ -27,7 +27,7 @@ use meridian_core::catalog::{Catalog, NodeRecord, Sharding};
 use meridian_core::config::{ClusterSeed, CoreConfig, NodeSeed, TimingConfig, ZoneSeed};
 use meridian_core::ids::{KeyspaceId, NodeId, ShardId};
 use meridian_core::{Core, Error, Input, Outputs, TurnBatch};
-use meridian_storage::{Durability, Engine, StorageError};
+use meridian_storage::{Durability, Engine};
 use rand::Rng;
 use rand::rngs::SmallRng;
 
@@ -79,9 +79,8 @@ struct PendingSyncedWrite {
 /// A write batch that reached the storage engine, but whose result the core never learned, because
 /// of a crash or a disk error.
 struct UnconfirmedBatch {
-    /// The one-based position among the unsynced batches. The batch survives a crash that keeps at
-    /// least this many batches.
-    position: usize,
+    /// The batch has survived a crash if [`Engine::synced_to`] is at least this afterwards.
+    position: u64,
     applied: Vec<Observation>,
 }
 
@@ -436,39 +435,26 @@ impl SimNode {
             {
                 // The core never learns the result of this write, so only the disk's contents
                 // matter. A failed write would also be a crash.
-                let before = self.disk.unsynced();
-                // Write to the engine directly, to skip value log garbage collection. A collection
-                // would sync the batch and invalidate the positions among the unsynced batches.
+                let position = self.disk.position_of(&turn.batch);
+                // Write to the engine directly, to skip the background work, which would sync the batch.
                 drop(self.disk.engine().write(&turn.batch, Durability::Buffered));
-                self.record_unconfirmed(before, applied);
+                self.record_unconfirmed(position, applied);
             }
         }
-        let unsynced = self.disk.unsynced();
-        let keep = match self.crash_rng.between(0, 4) {
-            0 => 0,
-            1 => unsynced,
-            _ => self.crash_rng.index(unsynced + 1),
-        };
-        let kept = if self.crash_rng.chance(0.2) {
-            // The last batch to keep is torn, although some later batches may be intact.
-            self.disk.crash_scattered(|position| position + 1 != keep)
-        } else {
-            self.disk.crash(keep);
-            keep
-        };
+
+        let lost = self.disk.crash(&mut self.crash_rng);
+        let kept = self.disk.engine().synced_to();
         let unconfirmed = std::mem::take(&mut self.unconfirmed).into_iter();
         let on_disk = unconfirmed.filter(|batch| batch.position <= kept);
         self.recovered
             .extend(on_disk.flat_map(|batch| batch.applied));
-        unsynced - keep
+        lost
     }
 
     /// Records that a write batch was passed to the storage engine and that the core that produced
-    /// it will not learn whether it was written. `before` is the number of unsynced batches before
-    /// the write.
-    fn record_unconfirmed(&mut self, before: usize, applied: Vec<Observation>) {
-        let position = self.disk.unsynced();
-        if position > before {
+    /// it will not learn whether it was written.
+    fn record_unconfirmed(&mut self, position: Option<u64>, applied: Vec<Observation>) {
+        if let Some(position) = position {
             self.unconfirmed
                 .push(UnconfirmedBatch { position, applied });
         }
@@ -513,9 +499,7 @@ impl SimNode {
 
     /// Makes the next write fail with an unknown outcome.
     pub fn fail_next_write(&self) {
-        self.disk.fail_next_write(StorageError::Io {
-            detail: "injected".to_string(),
-        });
+        self.disk.fail_next_write();
     }
 
     /// Returns whether a write has failed. If so, nothing can be read from the disk until the next
@@ -620,14 +604,14 @@ impl SimNode {
         out: &mut Outputs,
     ) -> NextCoreStep {
         let now = self.clock.now(virtual_ns);
-        let before = self.disk.unsynced();
+        let position = self.disk.position_of(&turn.batch);
         let result = self.disk.write(&turn.batch, turn.durability);
         let Some(slot) = self.slots.get_mut(core) else {
             return NextCoreStep::Idle;
         };
         if result.is_err() {
             slot.core.on_write_failed(now, out);
-            self.record_unconfirmed(before, applied);
+            self.record_unconfirmed(position, applied);
             return NextCoreStep::Stop;
         }
         out.observations.extend(applied);

@@ -19,12 +19,16 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use meridian_core::ids::NodeId;
-use meridian_storage::create_dir_durably;
+use meridian_core::log::{streams, value_locator};
+use meridian_storage::{DiskEngine, RecordLayout, RocksOptions, StorageError, create_dir_durably};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-/// The format version that this release writes, which is also the newest that it can read.
-const FORMAT: u32 = 1;
+/// The format of a new directory, which earlier releases can read.
+const INITIAL_FORMAT: u32 = 1;
+
+/// The format of a directory whose store may have a journal. It is the newest that this release can read.
+const FORMAT: u32 = 2;
 
 /// The interval between attempts to lock a directory that another process still holds.
 const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -199,7 +203,7 @@ impl DataDir {
             detail: error.to_string(),
         })?;
         self.write_file("node.toml", &text)?;
-        self.write_file("FORMAT", &format!("{FORMAT}\n"))?;
+        self.write_file("FORMAT", &format!("{INITIAL_FORMAT}\n"))?;
         let sync = File::open(&self.path).and_then(|dir| dir.sync_all());
         sync.map_err(|source| io_error("sync", &self.path, source))
     }
@@ -213,6 +217,17 @@ impl DataDir {
         };
         write().map_err(|source| io_error("write", &path, source))
     }
+}
+
+/// Opens the store of the data directory at `path`.
+pub fn open_store(path: &Path, options: &RocksOptions) -> Result<DiskEngine, StorageError> {
+    let layout = RecordLayout {
+        locate: value_locator::locate,
+        is_stream_key: streams::is_stream_key,
+    };
+    let format_file = path.join("FORMAT");
+    let raise_format = move || write_atomically(&format_file, format!("{FORMAT}\n").as_bytes());
+    DiskEngine::open(path.join("store"), options, layout, raise_format)
 }
 
 /// Returns whether a node has been started on the data directory at `path`.
@@ -315,11 +330,11 @@ mod tests {
                 .unwrap_err()
                 .contains("node.toml is damaged")
         );
-        fs::write(dir.path().join("FORMAT"), "2\n").unwrap();
+        fs::write(dir.path().join("FORMAT"), "3\n").unwrap();
         assert!(
             open(dir.path(), "demo", 1, "n1")
                 .unwrap_err()
-                .contains("format 2, but this release supports formats up to 1")
+                .contains("format 3, but this release supports formats up to 2")
         );
         fs::write(dir.path().join("FORMAT"), "two").unwrap();
         assert!(

@@ -29,7 +29,6 @@ use az::SaturatingAs;
 use meridian_core::CoreConfig;
 use meridian_core::catalog::Policy;
 use meridian_core::config::InjectedBugs;
-use meridian_core::log::value_locator;
 use meridian_node_server::cluster::ClusterState;
 use meridian_node_server::config::NodeConfig;
 use meridian_node_server::connections::fd_budget::{self, ConnectionLimits};
@@ -37,7 +36,7 @@ use meridian_node_server::connections::tls::NodeTls;
 use meridian_node_server::connections::{Acceptor, LimitedListener, listen_on};
 use meridian_node_server::core_client::CoreClient;
 use meridian_node_server::cores::{self, CoreContext, CoreStartError};
-use meridian_node_server::datadir::{DataDir, DataDirError};
+use meridian_node_server::datadir::{self, DataDir, DataDirError};
 use meridian_node_server::limits::{CONSOLE_CONNECTIONS_MAX, EXCESS_CONNECTIONS_MAX, SCRAPERS_MAX};
 use meridian_node_server::links::{LinkContext, Links};
 use meridian_node_server::memory::ClientBuffers;
@@ -49,7 +48,7 @@ use meridian_node_server::status::LocalStatus;
 use meridian_node_server::status::rebuild::RebuildState;
 use meridian_node_server::support::task::AbortOnDrop;
 use meridian_node_server::usage::NodeUsage;
-use meridian_storage::{DiskEngine, Engine, StorageError};
+use meridian_storage::{Engine, StorageError};
 use meridian_tls::{AppProtocol, TlsError};
 use thiserror::Error;
 
@@ -213,11 +212,10 @@ async fn serve(config: NodeConfig) -> Result<AfterStop, RunError> {
     let max_connections = fd_budget::allocate(config.cluster.nodes.len());
     config.store.tables_open_max = max_connections.tables;
 
-    let engine: Arc<dyn Engine> =
-        match DiskEngine::open(dir.store_dir(), &config.store, value_locator::locate) {
-            Ok(engine) => Arc::new(engine),
-            Err(error) => return damage_recovery::after_open_failure(&config, &tls, error).await,
-        };
+    let engine: Arc<dyn Engine> = match datadir::open_store(&config.data, &config.store) {
+        Ok(engine) => Arc::new(engine),
+        Err(error) => return damage_recovery::after_open_failure(&config, &tls, error).await,
+    };
     let config = stored_catalog::apply_stored_zone(config, &*engine);
     let error = match Box::pin(serve_store(&config, &dir, &engine, &tls, max_connections)).await {
         Err(error @ (RunError::Poisoned(_) | RunError::Core(_))) => error,

@@ -39,7 +39,7 @@ pub enum Op {
 
 impl Op {
     /// Returns the total size of the operation's keys and values.
-    fn size_bytes(&self) -> usize {
+    pub(crate) fn size_bytes(&self) -> usize {
         match self {
             Self::Put { key, value } => key.len() + value.len(),
             Self::PutPartial { key, record } => key.len() + record.bytes.len(),

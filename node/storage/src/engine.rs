@@ -151,6 +151,9 @@ pub trait Engine: Read + Send + Sync + 'static {
     /// releases can read.
     fn enable_value_log(&self) {}
 
+    /// Allows the engine to log its writes in a journal, a format that earlier releases cannot read.
+    fn enable_journal(&self) {}
+
     /// Returns the records that are known to refer to a damaged value. A record leaves the list
     /// shortly after it is replaced or deleted.
     ///
@@ -183,7 +186,7 @@ pub struct EngineStats {
 pub enum Durability {
     /// The write returns once it and all earlier writes are on disk.
     Synced,
-    /// The write returns once it is visible to reads. A machine crash may lose it, together with
-    /// every later batch.
+    /// The write returns once it is visible to reads. A crash of the process or the machine may
+    /// lose it, together with every later batch.
     Buffered,
 }

@@ -30,7 +30,7 @@ pub enum StorageError {
     /// The WAL ends in bytes that are not a valid record, and recovery cannot determine whether
     /// those bytes held synced writes. No file was modified.
     #[error(
-        "WAL file {} has no valid records from byte {at} onward: either a power failure interrupted a write, or the disk lost \
+        "write-ahead log file {} has no valid records from byte {at} onward: either a power failure interrupted a write, or the disk lost \
          acknowledged writes",
         log.display()
     )]

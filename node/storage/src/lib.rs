@@ -2,8 +2,8 @@
 //! writes.
 //!
 //! The core (`meridian_core`, the replication logic) accesses storage only through the [`Engine`]
-//! trait. [`DiskEngine`] is the production engine: it stores records in RocksDB and large values in
-//! a separate value log. [`MemoryEngine`] has the same behaviour, takes about a microsecond per
+//! trait. [`DiskEngine`] is the production engine: it logs batches in a journal, and stores records
+//! in RocksDB and large values in a separate value log. [`MemoryEngine`] has the same behaviour, takes about a microsecond per
 //! operation, and can inject crashes, torn writes, corruption and a full disk.
 //!
 //! Keyspaces, shards, Raft groups and record formats are defined by the core. This crate interprets
@@ -21,8 +21,8 @@
 //! * Reading a corrupt record returns an error. The key is never reported as absent.
 //! * A [`View`] never changes.
 //!
-//! `engine.rs` defines the contract, `value_log/` stores large values, `rocks/recovery.rs` handles
-//! restarts, and `memory/` injects faults. Every engine must pass
+//! `engine.rs` defines the contract, `value_log/` stores large values, `journal/` makes writes
+//! durable, and `memory/` injects faults. Every engine must pass
 //! `tests/integration/conformance.rs`.
 
 mod background_read;
@@ -32,6 +32,8 @@ mod damage_tolerant_read;
 mod directory;
 mod engine;
 mod error;
+mod file_backend;
+mod journal;
 mod keys;
 mod memory;
 #[cfg(feature = "rocks")]
@@ -45,11 +47,13 @@ pub use damage_tolerant_read::TolerantRead;
 pub use directory::create_dir_durably;
 pub use engine::{Durability, Engine, EngineStats, PartialScanCallback, Read, ScanCallback, View};
 pub use error::StorageError;
+pub use file_backend::FileBackend;
+pub use journal::{InjectedJournalBugs, JournalEngine, JournalOptions, Tables};
 pub use keys::{LOG_FAMILY_FIRST, prefix_end};
-pub use memory::MemoryEngine;
+pub use memory::{MemoryEngine, MemoryFiles};
 #[cfg(feature = "rocks")]
-pub use rocks::{DiskEngine, RocksEngine, RocksOptions};
+pub use rocks::{DiskEngine, RecordLayout, RocksEngine, RocksOptions};
 pub use value_log::{
-    DamagedRecord, DamagedValue, InjectedValueBugs, MemoryFiles, PartialRecord, ValueFileBackend,
-    ValueLocator, ValueLogEngine, ValueLogOptions, checksum,
+    DamagedRecord, DamagedValue, InjectedValueBugs, PartialRecord, ValueLocator, ValueLogEngine,
+    ValueLogOptions, checksum,
 };

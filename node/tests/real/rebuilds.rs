@@ -3,8 +3,8 @@
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
-use meridian_core::log::value_locator;
 use meridian_core::store::keys::{RecordKind, VersionKey};
+use meridian_node_server::datadir::open_store;
 use meridian_proto::admin::v1::nodes_client::NodesClient;
 use meridian_proto::admin::v1::{NodeRebuildRequest, ScrubRequest, ScrubStatus};
 use meridian_storage::{Batch, DiskEngine, Durability, Engine, Read, RocksOptions};
@@ -97,8 +97,7 @@ async fn start_and_stop_first(zones: &[usize]) -> (Cluster, DiskEngine) {
         expect_keys(&cluster, node).await;
     }
     cluster.terminate(0);
-    let store = cluster.nodes[0].data.join("store");
-    let engine = DiskEngine::open(store, &RocksOptions::default(), value_locator::locate).unwrap();
+    let engine = open_store(&cluster.nodes[0].data, &RocksOptions::default()).unwrap();
     (cluster, engine)
 }
 

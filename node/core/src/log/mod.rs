@@ -3,5 +3,6 @@
 pub mod command;
 pub(crate) mod entry;
 pub mod outbox_trim;
+pub mod streams;
 pub mod two_phase;
 pub mod value_locator;

@@ -81,8 +81,10 @@ impl RebuildFiles {
     pub(crate) fn check_space(&self) -> Result<(), String> {
         let measure = || {
             let store = self.path(STORE);
-            let needed =
-                dir_bytes(&store)? + unless_missing(dir_bytes(&store.join("values")))?.unwrap_or(0);
+            let mut needed = dir_bytes(&store)?;
+            for files in ["values", "journal"] {
+                needed += unless_missing(dir_bytes(&store.join(files)))?.unwrap_or(0);
+            }
             let disk = rustix::fs::statvfs(&self.dir)?;
             io::Result::Ok((needed, disk.f_bavail.saturating_mul(disk.f_frsize)))
         };

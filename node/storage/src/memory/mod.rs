@@ -14,15 +14,19 @@
 //! A write costs one insertion and one saved old value, and a sync discards the old values. A view
 //! shares the tree with the engine, so only the tree nodes that change later are copied.
 
+mod files;
 mod simulated_disk;
 
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use crate::{
-    Batch, Durability, Engine, EngineStats, Read, ReadJob, ScanCallback, StorageError, View,
+    Batch, Durability, Engine, EngineStats, Op, Read, ReadJob, ScanCallback, StorageError, Tables,
+    View,
 };
 use simulated_disk::{DiskSnapshot, SimulatedDisk};
+
+pub use files::MemoryFiles;
 
 /// An in-memory [`Engine`] that can inject crashes, torn writes, corruption and a full disk.
 #[derive(Debug, Default)]
@@ -167,7 +171,9 @@ impl Read for MemoryEngine {
 
 impl Engine for MemoryEngine {
     fn write(&self, batch: &Batch, durability: Durability) -> Result<(), StorageError> {
-        self.write_disk().write(batch, durability)
+        let mut disk = self.write_disk();
+        disk.admit(batch)?;
+        disk.write(&batch.iter().collect::<Vec<_>>(), durability)
     }
 
     fn view(&self) -> Result<Box<dyn View>, StorageError> {
@@ -195,5 +201,19 @@ impl Engine for MemoryEngine {
             is_compaction_behind: self.read_disk().is_compaction_behind,
             ..EngineStats::default()
         })
+    }
+}
+
+impl Tables for MemoryEngine {
+    fn admit(&self, batch: &Batch, _padding_bytes: u64) -> Result<(), StorageError> {
+        self.write_disk().admit(batch)
+    }
+
+    fn insert(&self, ops: &[&Op]) -> Result<(), StorageError> {
+        self.write_disk().write(ops, Durability::Buffered)
+    }
+
+    fn flush(&self) -> Result<(), StorageError> {
+        self.write_disk().write(&[], Durability::Synced)
     }
 }

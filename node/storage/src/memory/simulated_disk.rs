@@ -67,14 +67,11 @@ impl SimulatedDisk {
         })
     }
 
-    pub(super) fn write(
-        &mut self,
-        batch: &Batch,
-        durability: Durability,
-    ) -> Result<(), StorageError> {
+    /// Rejects a batch without effect if the disk is full.
+    pub(super) fn admit(&mut self, batch: &Batch) -> Result<(), StorageError> {
         self.check_poison()?;
-        let failure = self.fail_next_write.take();
-        if let Some(error @ StorageError::DiskFull { .. }) = failure {
+        let is_full = |error: &mut StorageError| matches!(error, StorageError::DiskFull { .. });
+        if let Some(error) = self.fail_next_write.take_if(is_full) {
             return Err(error);
         }
         if self.full && !batch.is_empty() {
@@ -83,11 +80,20 @@ impl SimulatedDisk {
                 reserve_bytes: RESERVE_BYTES,
             });
         }
-        if !batch.is_empty() {
+        Ok(())
+    }
+
+    pub(super) fn write(
+        &mut self,
+        ops: &[&Op],
+        durability: Durability,
+    ) -> Result<(), StorageError> {
+        self.check_poison()?;
+        if !ops.is_empty() {
             self.batch_starts.push(self.undo.len());
-            self.apply(batch);
+            self.apply(ops);
         }
-        if let Some(error) = failure {
+        if let Some(error) = self.fail_next_write.take() {
             self.poisoned = true;
             return Err(error);
         }
@@ -133,8 +139,8 @@ impl SimulatedDisk {
         }
     }
 
-    fn apply(&mut self, batch: &Batch) {
-        for op in batch {
+    fn apply(&mut self, ops: &[&Op]) {
+        for op in ops {
             match op {
                 Op::Put { key, value } => {
                     let key = key.clone();

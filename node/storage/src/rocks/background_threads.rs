@@ -1,6 +1,7 @@
 //! Helpers that start and join the store's background threads, and log the errors of those threads,
 //! which have no caller to return them to.
 
+use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -25,6 +26,40 @@ pub(super) fn spawn(
 pub(super) fn join(thread: JoinHandle<()>) {
     if thread.join().is_err() {
         tracing::error!("a background thread of the store panicked");
+    }
+}
+
+/// A handle to a thread that works at intervals. Dropping the handle stops the thread.
+pub(super) struct PeriodicThread {
+    stop: Option<Sender<()>>,
+    thread: Option<JoinHandle<()>>,
+}
+
+/// A function that waits for a duration, and returns `true` if the thread should stop instead.
+pub(super) type WaitForStop<'a> = &'a dyn Fn(Duration) -> bool;
+
+impl PeriodicThread {
+    pub(super) fn start(
+        name: &str,
+        run: impl FnOnce(WaitForStop<'_>) + Send + 'static,
+    ) -> Result<Self, StorageError> {
+        let (stop, stopped) = channel();
+        let thread = spawn(name, move || {
+            run(&|duration| stopped.recv_timeout(duration) != Err(RecvTimeoutError::Timeout));
+        })?;
+        Ok(Self {
+            stop: Some(stop),
+            thread: Some(thread),
+        })
+    }
+}
+
+impl Drop for PeriodicThread {
+    fn drop(&mut self) {
+        drop(self.stop.take());
+        if let Some(thread) = self.thread.take() {
+            join(thread);
+        }
     }
 }
 

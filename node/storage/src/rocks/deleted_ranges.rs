@@ -15,7 +15,7 @@ use super::free_space::FreeSpace;
 use super::options::KIND_AND_SHARD_BYTES;
 use super::scan::{self, ScanDirection};
 use super::{SharedDb, errors};
-use crate::StorageError;
+use crate::{Op, StorageError};
 
 /// The maximum number of deletions that wait for a check. A keyspace of 256 shards deletes about 20
 /// ranges per shard.
@@ -38,8 +38,16 @@ pub(super) struct DeletedRange {
 pub(super) type DeletedRanges = Mutex<VecDeque<DeletedRange>>;
 
 impl SharedDb {
-    /// Records a range deletion that has been written.
-    pub(super) fn record_deleted_range(&self, from: &Bytes, to: &Bytes) {
+    /// Records the range deletions among changes that have been written.
+    pub(super) fn record_deleted_ranges<'a>(&self, ops: impl Iterator<Item = &'a Op>) {
+        for op in ops {
+            if let Op::DeleteRange { from, to } = op {
+                self.record_deleted_range(from, to);
+            }
+        }
+    }
+
+    fn record_deleted_range(&self, from: &Bytes, to: &Bytes) {
         let (from, to) = (from.clone(), to.clone());
         let sequence = self.db.latest_sequence_number();
 

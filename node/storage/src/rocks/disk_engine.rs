@@ -1,19 +1,17 @@
-//! The engine that a node uses: RocksDB for records, a value log for large values, and threads
-//! for garbage collection and background reads.
+//! The engine that a node uses: a value log for large values, above a journal, above RocksDB, and
+//! the threads for their background work.
 
 use std::path::Path;
-use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::sync::{Arc, Weak};
-use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 
-use super::background_threads::{self, FailureLog};
+use super::background_threads::{FailureLog, PeriodicThread, WaitForStop};
+use super::disk_files::DiskFiles;
 use super::free_space::FreeSpace;
 use super::read_threads::ReadThreads;
-use super::value_files::DiskValueFiles;
-use super::{RocksEngine, RocksOptions};
+use super::{RocksEngine, RocksOptions, disk_journal};
 use crate::value_log::{InjectedValueBugs, ValueLocator, ValueLogEngine, ValueLogOptions};
 use crate::{
     Batch, DamagedRecord, Durability, Engine, EngineStats, PartialRecord, PartialScanCallback,
@@ -45,31 +43,44 @@ const PAUSE_MIN: Duration = Duration::from_millis(20);
 /// After each unit of work, the GC thread pauses for this multiple of the work's duration.
 const PAUSE_FACTOR: u32 = 3;
 
+/// What the engine knows about its caller's records.
+#[derive(Clone, Copy, Debug)]
+pub struct RecordLayout {
+    /// Finds the values in a record.
+    pub locate: ValueLocator,
+    /// See [`crate::JournalOptions::is_stream_key`].
+    pub is_stream_key: fn(&[u8]) -> bool,
+}
+
 /// The production [`Engine`]: RocksDB for records, and separate files (the value log) that store
 /// each large value only once.
 pub struct DiskEngine {
-    _gc_thread: GcThread,
+    _gc_thread: PeriodicThread,
+    _journal_thread: PeriodicThread,
     read_threads: ReadThreads,
     engine: Arc<ValueLogEngine>,
-    files: Arc<DiskValueFiles>,
+    files: Arc<DiskFiles>,
 }
 
 impl DiskEngine {
-    /// Opens the directory `path`, as [`RocksEngine::open`] does. `locate` finds the large values
-    /// in a record.
+    /// Opens the directory `path`, as [`RocksEngine::open`] does. `before_journal` must make earlier
+    /// releases reject the directory. It is called before the store gets a journal.
     ///
     /// # Errors
     /// Returns the errors of [`RocksEngine::open`], and [`StorageError::MissingValueFiles`].
     pub fn open(
         path: impl AsRef<Path>,
         options: &RocksOptions,
-        locate: ValueLocator,
+        layout: RecordLayout,
+        before_journal: impl Fn() -> std::io::Result<()> + Send + 'static,
     ) -> Result<Self, StorageError> {
         let path = path.as_ref();
-        let records = Arc::new(RocksEngine::open(path, options)?);
-        let files = Arc::new(DiskValueFiles::new(path, options.reserve_bytes));
+        let tables = RocksEngine::open(path, options)?;
+        let (records, journal_thread) =
+            disk_journal::open(path, options, tables, layout, before_journal)?;
+        let files = Arc::new(DiskFiles::for_values(path, options.reserve_bytes));
         let value_options = ValueLogOptions {
-            locate,
+            locate: layout.locate,
             value_bytes_min: VALUE_BYTES_MIN,
             write_bytes_min: WRITE_BYTES_MIN,
             single_value_bytes_min: SINGLE_VALUE_BYTES_MIN,
@@ -88,8 +99,12 @@ impl DiskEngine {
             let (path, reserve_bytes) = (path.to_path_buf(), options.reserve_bytes);
             move || FreeSpace::measure(&path).map(|disk| disk.is_below_headroom(reserve_bytes))
         };
+        let collected = Arc::downgrade(&engine);
         Ok(Self {
-            _gc_thread: GcThread::start(&engine, is_low_on_space)?,
+            _gc_thread: PeriodicThread::start("store-collect", move |wait_for_stop| {
+                run_gc(&collected, &is_low_on_space, wait_for_stop);
+            })?,
+            _journal_thread: journal_thread,
             read_threads: ReadThreads::start()?,
             engine,
             files,
@@ -188,56 +203,20 @@ impl Engine for DiskEngine {
         self.engine.enable_value_log();
     }
 
+    fn enable_journal(&self) {
+        self.engine.enable_journal();
+    }
+
     fn damaged_records(&self) -> Result<Vec<DamagedRecord>, StorageError> {
         self.engine.damaged_records()
-    }
-}
-
-/// A handle to the thread that garbage-collects the files of large values. Dropping the handle
-/// stops the thread.
-struct GcThread {
-    stop: Option<Sender<()>>,
-    thread: Option<JoinHandle<()>>,
-}
-
-impl GcThread {
-    fn start(
-        engine: &Arc<ValueLogEngine>,
-        is_low_on_space: impl Fn() -> Result<bool, StorageError> + Send + 'static,
-    ) -> Result<Self, StorageError> {
-        let (stop, stopped) = channel();
-        let engine = Arc::downgrade(engine);
-        let thread = background_threads::spawn("store-collect", move || {
-            run_gc(&engine, &is_low_on_space, &stopped);
-        })?;
-        Ok(Self {
-            stop: Some(stop),
-            thread: Some(thread),
-        })
-    }
-}
-
-impl Drop for GcThread {
-    fn drop(&mut self) {
-        drop(self.stop.take());
-        if let Some(thread) = self.thread.take() {
-            background_threads::join(thread);
-        }
     }
 }
 
 fn run_gc(
     engine: &Weak<ValueLogEngine>,
     is_low_on_space: &dyn Fn() -> Result<bool, StorageError>,
-    stopped: &Receiver<()>,
+    wait_for_stop: WaitForStop<'_>,
 ) {
-    // Waits for `duration`, and returns `true` if the thread was signalled to stop before then.
-    let wait_for_stop = |duration| {
-        !matches!(
-            stopped.recv_timeout(duration),
-            Err(RecvTimeoutError::Timeout)
-        )
-    };
     let mut pause = CHECK_INTERVAL;
     let mut measure_failures = FailureLog::new("measuring the free disk space");
     let mut gc_failures = FailureLog::new("collecting value files");

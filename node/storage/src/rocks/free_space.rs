@@ -130,10 +130,10 @@ impl SpaceBudget {
         self.is_reserve_usable.store(is_usable, Ordering::Relaxed);
     }
 
-    /// Claims disk space for `batch`, or returns `DiskFull`.
-    pub(super) fn claim(&self, batch: &Batch) -> Result<(), StorageError> {
+    /// Claims disk space for `batch` and for padding, which is written only once, or returns `DiskFull`.
+    pub(super) fn claim(&self, batch: &Batch, padding_bytes: u64) -> Result<(), StorageError> {
         let records = batch.len().saturating_as::<u64>();
-        let bytes = batch.size_bytes().saturating_as::<u64>();
+        let bytes = batch.size_bytes().saturating_as::<u64>() + padding_bytes / self.amplification;
         self.claim_bytes(bytes.saturating_add(records.saturating_mul(RECORD_OVERHEAD_BYTES)))
     }
 

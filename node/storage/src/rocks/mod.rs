@@ -4,9 +4,9 @@
 //! alone determines the stored data, so the bytes of a replica depend only on its Raft log.
 //!
 //! Invariants:
-//! * Every batch goes through the single WAL. A batch is therefore atomic across the column
-//!   families, and a crash loses only a suffix of the batches. `recovery.rs` preserves this at a
-//!   restart.
+//! * A batch is atomic across the column families, and a crash loses only a suffix of the batches.
+//!   Below a journal, the families flush together for this (`unlogged.rs`). Otherwise every batch
+//!   goes through the single WAL, which `recovery.rs` verifies at a restart.
 //! * After a write with an unknown outcome, all reads and writes fail (`poisoned`), because RocksDB
 //!   may return data that is not in its WAL.
 //! * A write is rejected with `DiskFull` before it has any effect, while there is still space for
@@ -18,6 +18,8 @@ mod background_threads;
 mod column_family;
 mod deleted_ranges;
 mod disk_engine;
+mod disk_files;
+mod disk_journal;
 mod errors;
 mod free_space;
 mod options;
@@ -26,7 +28,7 @@ mod reclaim_space;
 mod recovery;
 mod scan;
 mod slow_ranges;
-mod value_files;
+mod unlogged;
 mod view;
 mod wal;
 
@@ -55,7 +57,7 @@ use reclaim_space::SpaceReclaimer;
 use scan::ScanDirection;
 use slow_ranges::SlowRanges;
 
-pub use disk_engine::DiskEngine;
+pub use disk_engine::{DiskEngine, RecordLayout};
 pub use options::RocksOptions;
 
 /// The encoding overhead of a batch, and of each of its changes. Used to preallocate the encoded
@@ -96,6 +98,7 @@ struct SharedDb {
     point_read: ReadOptions,
     synced_write: WriteOptions,
     buffered_write: WriteOptions,
+    unlogged_write: WriteOptions,
     _lock: File,
 }
 
@@ -118,6 +121,8 @@ impl RocksEngine {
         point_read.set_verify_checksums(true);
         let mut synced = WriteOptions::default();
         synced.set_sync(true);
+        let mut unlogged_write = WriteOptions::default();
+        unlogged_write.disable_wal(true);
         let inner = SharedDb {
             // Opening flushed the contents of the WAL to SST files, so all writes are durable.
             synced_to: AtomicU64::new(db.latest_sequence_number()),
@@ -134,6 +139,7 @@ impl RocksEngine {
             point_read,
             synced_write: synced,
             buffered_write: WriteOptions::default(),
+            unlogged_write,
             _lock: lock,
         };
         let inner = Arc::new(inner);
@@ -172,7 +178,10 @@ impl SharedDb {
         })
     }
 
-    fn encode(&self, batch: &Batch) -> Result<WriteBatch, StorageError> {
+    fn encode<'a>(
+        &self,
+        ops: impl Iterator<Item = &'a Op> + Clone,
+    ) -> Result<WriteBatch, StorageError> {
         let [state, log] = [
             self.family_handle(ColumnFamilyId::State)?,
             self.family_handle(ColumnFamilyId::Log)?,
@@ -181,10 +190,10 @@ impl SharedDb {
             ColumnFamilyId::State => state,
             ColumnFamilyId::Log => log,
         };
-        let encoded_bytes = BATCH_HEADER_BYTES + batch.size_bytes() + BATCH_OP_BYTES * batch.len();
-        let mut encoded = WriteBatch::with_capacity_bytes(encoded_bytes);
+        let ops_bytes: usize = ops.clone().map(|op| op.size_bytes() + BATCH_OP_BYTES).sum();
+        let mut encoded = WriteBatch::with_capacity_bytes(BATCH_HEADER_BYTES + ops_bytes);
         encoded.put_log_data(wal::sync_mark(self.synced_to.load(Ordering::Acquire)));
-        for op in batch {
+        for op in ops {
             match op {
                 Op::Put { key, value } => {
                     encoded.put_cf(handle(ColumnFamilyId::for_key(key)), key, value);
@@ -215,8 +224,8 @@ impl SharedDb {
     }
 
     fn write_non_empty(&self, batch: &Batch, durability: Durability) -> Result<(), StorageError> {
-        self.space.claim(batch)?;
-        let encoded = self.encode(batch)?;
+        self.space.claim(batch, 0)?;
+        let encoded = self.encode(batch.iter())?;
         match durability {
             Durability::Synced => self.run_synced(encoded.len(), || {
                 self.db.write_opt(encoded, &self.synced_write)
@@ -226,11 +235,7 @@ impl SharedDb {
             }
         }?;
 
-        for op in batch {
-            if let Op::DeleteRange { from, to } = op {
-                self.record_deleted_range(from, to);
-            }
-        }
+        self.record_deleted_ranges(batch.iter());
         Ok(())
     }
 

@@ -46,8 +46,8 @@ pub struct RocksOptions {
     /// The size of one write buffer. Each column family can fill one buffer while up to three wait
     /// to be flushed.
     pub write_buffer_bytes: u64,
-    /// The WAL size above which the oldest write buffer is flushed. This bounds the replay at a
-    /// restart.
+    /// The size of the journal above which its oldest records are moved into tables. This bounds the
+    /// time of a restart. In a store without a journal, it limits RocksDB's WAL.
     pub wal_bytes: u64,
     /// The maximum write rate of flushes and compactions, in bytes per second.
     pub background_bytes_per_s: u64,
@@ -70,7 +70,7 @@ impl Default for RocksOptions {
         Self {
             block_cache_bytes: 256 * MIB,
             write_buffer_bytes: 12 * MIB,
-            wal_bytes: 192 * MIB,
+            wal_bytes: 512 * MIB,
             background_bytes_per_s: 640 * MIB,
             reserve_bytes: 256 * MIB,
             accept_torn_log: false,
@@ -146,8 +146,7 @@ pub(super) fn known_families() -> Vec<&'static str> {
 pub(super) fn db_options(options: &RocksOptions, recovery: DBRecoveryMode) -> Options {
     // Close an inactive WAL file once it is synced. Otherwise RocksDB keeps the file open until the
     // next flush, and every synced write also syncs that file and records the sync in the manifest:
-    // three fsyncs instead of one. This would happen half of the time, because the log family fills
-    // two write buffers per flush.
+    // three fsyncs instead of one.
     let mut db = with_option("background_close_inactive_wals=true");
     db.create_if_missing(true);
     db.create_missing_column_families(true);
@@ -163,6 +162,8 @@ pub(super) fn db_options(options: &RocksOptions, recovery: DBRecoveryMode) -> Op
     db.set_track_and_verify_wals_in_manifest(true);
     db.set_wal_compression_type(DBCompressionType::None);
     db.set_max_total_wal_size(options.wal_bytes);
+    // Without a WAL, a crash must leave both families at the same batch.
+    db.set_atomic_flush(true);
     db.set_paranoid_checks(true);
     // Write back in small steps, so that a background flush does not stall WAL fsyncs with one
     // large burst.
@@ -277,9 +278,6 @@ fn state_family_options(options: &RocksOptions, cache: &Cache) -> Options {
 
 /// Returns the options of the `log` column family, whose records are written once, read in order
 /// and soon deleted.
-///
-/// Two write buffers are merged before a flush, so that most records are deleted in memory and
-/// never reach an SST file.
 fn log_family_options(options: &RocksOptions, cache: &Cache) -> Options {
     let mut table = table_options(cache);
     table.set_block_size(32 << 10);
@@ -287,7 +285,6 @@ fn log_family_options(options: &RocksOptions, cache: &Cache) -> Options {
     family.set_block_based_table_factory(&table);
     family.set_write_buffer_size(to_usize(options.write_buffer_bytes));
     family.set_max_write_buffer_number(WRITE_BUFFERS);
-    family.set_min_write_buffer_number_to_merge(2);
     family.set_level_zero_file_num_compaction_trigger(L0_COMPACTION_TRIGGER);
     limit_compactions(&mut family, options);
     family.set_compression_type(DBCompressionType::None);

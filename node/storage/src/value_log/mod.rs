@@ -29,7 +29,6 @@ mod back_references;
 mod damage_list;
 mod dedup_cache;
 mod gc;
-mod memory_files;
 mod partial_record;
 mod pointer;
 mod pointer_resolver;
@@ -47,8 +46,8 @@ use bytes::Bytes;
 
 use crate::BugSwitch;
 use crate::{
-    Batch, Durability, Engine, EngineStats, PartialScanCallback, Read, ReadJob, ScanCallback,
-    StorageError, View,
+    Batch, Durability, Engine, EngineStats, FileBackend, PartialScanCallback, Read, ReadJob,
+    ScanCallback, StorageError, View,
 };
 use back_references::BackReferenceWriter;
 use damage_list::DamageList;
@@ -58,9 +57,7 @@ use relocation_tracker::RelocationTracker;
 use value_files::{PinnedFiles, ValueFiles};
 
 pub use damage_list::DamagedRecord;
-pub use memory_files::MemoryFiles;
 pub use partial_record::{DamagedValue, PartialRecord, checksum};
-pub use value_files::ValueFileBackend;
 
 /// A function that finds the values of at least `bytes_min` bytes in a record. It calls `found`
 /// once with the byte range of each such value, in ascending order.
@@ -125,7 +122,7 @@ impl ValueLogEngine {
     /// [`StorageError::MissingValueFiles`] if a record refers to a file that does not exist.
     pub fn open(
         records: Arc<dyn Engine>,
-        dir: Arc<dyn ValueFileBackend>,
+        dir: Arc<dyn FileBackend>,
         options: ValueLogOptions,
     ) -> Result<Self, StorageError> {
         let engine = Self {
@@ -436,6 +433,10 @@ impl Engine for ValueLogEngine {
 
     fn enable_value_log(&self) {
         self.is_enabled.store(true, Ordering::Release);
+    }
+
+    fn enable_journal(&self) {
+        self.records.enable_journal();
     }
 
     fn damaged_records(&self) -> Result<Vec<DamagedRecord>, StorageError> {

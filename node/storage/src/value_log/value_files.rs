@@ -19,39 +19,12 @@ use parking_lot::{Mutex, RwLock};
 
 use super::dedup_cache::DedupCache;
 use super::pointer::{ValuePointer, corruption_error};
-use crate::StorageError;
-
-/// A directory of numbered value files, on disk or in memory.
-pub trait ValueFileBackend: Send + Sync + 'static {
-    /// Returns the number and length of each existing file.
-    fn list(&self) -> Result<Vec<(u32, u64)>, StorageError>;
-
-    /// Creates an empty file that survives a crash. Returns [`StorageError::DiskFull`] if the disk
-    /// is full.
-    fn create(&self, number: u32) -> Result<(), StorageError>;
-
-    /// Writes `bytes` at `offset`. All bytes before `offset` must already be written. Returns
-    /// [`StorageError::DiskFull`] if the disk is full.
-    fn append(&self, number: u32, offset: u64, bytes: &[u8]) -> Result<(), StorageError>;
-
-    /// Writes `bytes` over earlier bytes at `offset`, and makes them durable.
-    fn overwrite(&self, number: u32, offset: u64, bytes: &[u8]) -> Result<(), StorageError>;
-
-    /// Makes all bytes that were appended to the file so far durable.
-    fn sync(&self, number: u32) -> Result<(), StorageError>;
-
-    /// Fills `into` with the bytes at `offset`. A short read is an error.
-    fn read(&self, number: u32, offset: u64, into: &mut [u8]) -> Result<(), StorageError>;
-
-    /// Removes a file if it exists. If that fails, the implementation reports the error itself, and
-    /// the file is garbage-collected after the next restart.
-    fn remove(&self, number: u32);
-}
+use crate::{FileBackend, StorageError};
 
 /// A handle to one value file. Once garbage collection has marked the file as obsolete, it is
 /// deleted when the last reference to the handle is dropped.
 pub(super) struct ValueFile {
-    dir: Arc<dyn ValueFileBackend>,
+    dir: Arc<dyn FileBackend>,
     number: u32,
     is_obsolete: AtomicBool,
 }
@@ -144,7 +117,7 @@ struct ActiveFile {
 /// The value files of one engine. Appends, syncs, reads and deletes values, and finds duplicates of
 /// recent values.
 pub(super) struct ValueFiles {
-    dir: Arc<dyn ValueFileBackend>,
+    dir: Arc<dyn FileBackend>,
     file_bytes: u64,
     files: RwLock<PinnedFiles>,
     /// A reference to each obsolete file, so that a reader never drops the last one.
@@ -157,10 +130,7 @@ pub(super) struct ValueFiles {
 }
 
 impl ValueFiles {
-    pub(super) fn open(
-        dir: Arc<dyn ValueFileBackend>,
-        file_bytes: u64,
-    ) -> Result<Self, StorageError> {
+    pub(super) fn open(dir: Arc<dyn FileBackend>, file_bytes: u64) -> Result<Self, StorageError> {
         let numbers = dir.list()?.into_iter().map(|(number, _)| number);
         let files: BTreeMap<u32, Arc<ValueFile>> = numbers
             .map(|number| (number, Self::new_handle(&dir, number)))
@@ -180,7 +150,7 @@ impl ValueFiles {
         })
     }
 
-    fn new_handle(dir: &Arc<dyn ValueFileBackend>, number: u32) -> Arc<ValueFile> {
+    fn new_handle(dir: &Arc<dyn FileBackend>, number: u32) -> Arc<ValueFile> {
         Arc::new(ValueFile {
             dir: Arc::clone(dir),
             number,

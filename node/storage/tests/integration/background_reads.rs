@@ -2,13 +2,15 @@
 
 use meridian_storage::{BackgroundRead, MemoryEngine};
 
+use crate::journal_fixture::LAYOUT;
+
 #[cfg(feature = "rocks")]
 #[test]
 fn blocked_read_delays_neither_its_caller_nor_another_read() {
     use meridian_storage::{DiskEngine, RocksOptions};
 
     let dir = tempfile::tempdir().unwrap();
-    let engine = DiskEngine::open(dir.path(), &RocksOptions::default(), |_, _, _, _| {}).unwrap();
+    let engine = DiskEngine::open(dir.path(), &RocksOptions::default(), LAYOUT, || Ok(())).unwrap();
     let (unblock, blocked) = std::sync::mpsc::channel();
 
     let first = BackgroundRead::start(&engine, move || {

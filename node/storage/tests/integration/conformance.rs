@@ -1,11 +1,12 @@
 //! A conformance suite that checks the `Engine` contract for every engine, through `&dyn Engine`.
 //!
-//! Every case runs on RocksDB and on the memory engine, each with and without the value log. The
+//! Every case runs on RocksDB and on the memory engine, each with and without the value log and the journal. The
 //! property tests at the end compare the engines with a plain ordered map, using random batches,
 //! scans and views.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
+use std::sync::Arc;
 
 use meridian_storage::{
     Batch, DiskEngine, Durability, Engine, MemoryEngine, Read, RocksEngine, RocksOptions,
@@ -13,6 +14,7 @@ use meridian_storage::{
 };
 use proptest::prelude::*;
 
+use crate::journal_fixture::{JournalDisk, LAYOUT, OPTIONS, open_journal};
 use crate::value_log_fixture;
 
 type KeyValuePairs = Vec<(Vec<u8>, Vec<u8>)>;
@@ -24,9 +26,13 @@ fn on_each_engine(case: impl Fn(&dyn Engine)) {
     case(&RocksEngine::open(dir.path(), &small_options()).unwrap());
     case(&value_log_fixture::new_engine());
     let dir = tempfile::tempdir().unwrap();
-    let engine = DiskEngine::open(dir.path(), &small_options(), value_log_fixture::locate).unwrap();
+    let engine = DiskEngine::open(dir.path(), &small_options(), LAYOUT, || Ok(())).unwrap();
     engine.enable_value_log();
     case(&engine);
+    case(&JournalDisk::default().open(OPTIONS).unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let tables = Arc::new(RocksEngine::open(dir.path(), &small_options()).unwrap());
+    case(&open_journal(tables, Arc::default(), OPTIONS).unwrap());
 }
 
 fn small_options() -> RocksOptions {

@@ -10,10 +10,10 @@
 
 mod background_reads;
 mod conformance;
+mod journal_fixture;
 mod memory_faults;
 mod rocks_crashes;
 mod rocks_recovery;
-mod rocks_syncs;
 mod value_file_faults;
 mod value_log_crashes;
 mod value_log_fixture;

@@ -247,32 +247,40 @@ struct TwoWalStore {
     last_batch_offset: u64,
 }
 
-/// Returns a store with two WAL files, by filling one write buffer of the `log` column family.
-/// RocksDB syncs the older file only when it flushes the second buffer.
+/// Returns a store with two WAL files, as a crash leaves it after RocksDB has started a new file and before it
+/// has flushed. That moment is too short to copy, so one file is split between two of its blocks.
 fn two_wal_store(durability: Durability) -> TwoWalStore {
+    const BLOCK_BYTES: usize = 32 << 10;
     let origin = tempfile::tempdir().unwrap();
-    let small = RocksOptions {
-        write_buffer_bytes: 1 << 16,
-        ..options()
-    };
-    let engine = RocksEngine::open(origin.path(), &small).unwrap();
-    let (mut batches, mut lengths) = (0, vec![]);
-    while wal_files(origin.path()).len() < 2 {
-        lengths.push(
-            wal_files(origin.path())
-                .first()
-                .map_or(0, |log| file_length(log)),
-        );
-        write(&engine, batches, 10_000, durability);
-        batches += 1;
-    }
+    let engine = RocksEngine::open(origin.path(), &options()).unwrap();
+    let wal_bytes = || usize::try_from(file_length(&wal_files(origin.path())[0])).unwrap();
+    write(&engine, 0, 10_000, durability);
+    let overhead = wal_bytes() - 10_000;
+    write(&engine, 1, 10_000, durability);
+    let last_batch_offset = wal_bytes();
+    let rest = BLOCK_BYTES - last_batch_offset - overhead;
+    write(&engine, 2, rest, durability);
+    assert_eq!(wal_bytes(), BLOCK_BYTES);
+    write(&engine, 3, 10_000, durability);
+
     let dir = copy_store(origin.path());
+    let older_wal = wal_files(dir.path()).remove(0);
+    let log = fs::read(&older_wal).unwrap();
+    fs::write(&older_wal, &log[..BLOCK_BYTES]).unwrap();
+    fs::write(dir.path().join("000099.log"), &log[BLOCK_BYTES..]).unwrap();
     TwoWalStore {
-        older_wal: wal_files(dir.path()).remove(0),
         dir,
-        batches,
-        last_batch_offset: lengths[lengths.len() - 2],
+        batches: 4,
+        older_wal,
+        last_batch_offset: u64::try_from(last_batch_offset).unwrap(),
     }
+}
+
+#[test]
+fn wal_of_two_intact_files_is_recovered_completely() {
+    let store = two_wal_store(Durability::Buffered);
+    let found = try_open(store.dir.path(), store.batches);
+    assert_eq!(found, RecoveryResult::Recovered(store.batches));
 }
 
 fn file_length(path: &Path) -> u64 {

@@ -165,19 +165,20 @@ fn directory_without_its_current_file_is_not_reinitialized() {
 #[test]
 fn missing_synced_wal_file_is_corruption() {
     let origin = tempfile::tempdir().unwrap();
-    let small = RocksOptions {
-        write_buffer_bytes: 1 << 16,
-        ..RocksOptions::default()
-    };
-    let engine = RocksEngine::open(origin.path(), &small).unwrap();
-    write(&engine, 0, Durability::Synced);
-    // Filling the log family's write buffers starts new WAL files. The first file stays, because it
-    // holds an unflushed record of the state family.
-    for index in 0..40 {
-        let mut batch = Batch::new();
-        batch.put(vec![0x80, index], vec![index; 10_000]);
-        engine.write(&batch, Durability::Synced).unwrap();
-    }
+    drop(open(origin.path()).unwrap());
+    // Earlier releases flushed each family alone. That starts a new WAL file, and the first one stays
+    // for the unflushed record of the other family.
+    let mut options = rocksdb::Options::default();
+    options.set_track_and_verify_wals_in_manifest(true);
+    let db = rocksdb::DB::open_cf(&options, origin.path(), ["default", "state", "log"]).unwrap();
+    let [state, log] = ["state", "log"].map(|name| db.cf_handle(name).unwrap());
+    db.put_cf(&state, key(0), "value").unwrap();
+    db.put_cf(&log, [0x80, 0], "value").unwrap();
+    db.flush_cf(&log).unwrap();
+    db.put_cf(&log, [0x80, 1], "value").unwrap();
+    db.flush_wal(true).unwrap();
+    assert!(open(copy_store(origin.path()).path()).is_ok());
+
     let dir = copy_store(origin.path());
     let first = list_files(dir.path(), is_wal_file).remove(0);
     assert!(first < list_files(dir.path(), is_wal_file).remove(1));

@@ -5,8 +5,8 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use meridian_storage::{
-    Batch, Durability, Engine, InjectedValueBugs, MemoryFiles, Op, PartialRecord, Read,
-    StorageError, ValueFileBackend, ValueLogEngine, checksum, prefix_end,
+    Batch, Durability, Engine, FileBackend, InjectedValueBugs, MemoryFiles, Op, PartialRecord,
+    Read, StorageError, ValueLogEngine, checksum, prefix_end,
 };
 
 use crate::value_log_fixture::ValueLogDisk;
@@ -209,7 +209,15 @@ fn set_hook(
     *hook.lock().unwrap() = Some(Box::new(run));
 }
 
-impl ValueFileBackend for HookedFiles {
+impl FileBackend for HookedFiles {
+    fn truncate(&self, number: u32, len: u64) -> Result<(), StorageError> {
+        self.files.truncate(number, len)
+    }
+
+    fn path(&self, number: u32) -> std::path::PathBuf {
+        self.files.path(number)
+    }
+
     fn list(&self) -> Result<Vec<(u32, u64)>, StorageError> {
         self.files.list()
     }

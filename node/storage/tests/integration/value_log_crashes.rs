@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use meridian_storage::{
-    Batch, BugSwitch, Durability, Engine, InjectedValueBugs, Read, StorageError, ValueFileBackend,
+    Batch, BugSwitch, Durability, Engine, FileBackend, InjectedValueBugs, Read, StorageError,
     ValueLogEngine, ValueLogOptions, View, prefix_end,
 };
 use proptest::prelude::*;

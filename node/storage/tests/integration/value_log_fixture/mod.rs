@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use meridian_storage::{
-    Engine, InjectedValueBugs, MemoryEngine, MemoryFiles, StorageError, ValueFileBackend,
+    Engine, FileBackend, InjectedValueBugs, MemoryEngine, MemoryFiles, StorageError,
     ValueLogEngine, ValueLogOptions,
 };
 
@@ -43,14 +43,14 @@ impl ValueLogDisk {
     /// Opens an engine on the records of this disk, but with `files` as its value files.
     pub(crate) fn open_with_files(
         &self,
-        files: Arc<dyn ValueFileBackend>,
+        files: Arc<dyn FileBackend>,
     ) -> Result<ValueLogEngine, StorageError> {
         self.open_with(files, InjectedValueBugs::default())
     }
 
     fn open_with(
         &self,
-        files: Arc<dyn ValueFileBackend>,
+        files: Arc<dyn FileBackend>,
         injected_bugs: InjectedValueBugs,
     ) -> Result<ValueLogEngine, StorageError> {
         let options = ValueLogOptions {

@@ -1,27 +1,32 @@
-//! In-memory value files for the simulator and for tests. A simulated power loss destroys unsynced
-//! bytes, and tests can corrupt individual bytes.
+//! In-memory files of the value log and the journal, for the simulator and for tests. A simulated
+//! power loss destroys unsynced bytes, and tests can corrupt individual bytes.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 
 use az::SaturatingAs;
 use parking_lot::Mutex;
 
-use super::pointer::corruption_error;
-use super::value_files::ValueFileBackend;
-use crate::StorageError;
+use crate::{FileBackend, StorageError};
 
 #[derive(Clone, Debug, Default)]
-struct MemoryValueFile {
+struct MemoryFile {
     bytes: Vec<u8>,
     synced_len: usize,
     /// The offsets of the bytes that [`MemoryFiles::corrupt`] has inverted.
     corrupted: Vec<usize>,
 }
 
-/// An in-memory directory of value files, with fault injection.
+/// An in-memory directory of files, with fault injection.
 #[derive(Debug, Default)]
 pub struct MemoryFiles {
-    files: Mutex<BTreeMap<u32, MemoryValueFile>>,
+    files: Mutex<BTreeMap<u32, MemoryFile>>,
+    /// The number of changes that succeed before all fail, if a failure is scheduled.
+    changes_left: Mutex<Option<usize>>,
+}
+
+const fn corruption_error(detail: String) -> StorageError {
+    StorageError::Corruption { detail }
 }
 
 impl MemoryFiles {
@@ -33,6 +38,43 @@ impl MemoryFiles {
             torn.for_each(|byte| *byte = !*byte);
             file.synced_len = file.bytes.len();
         }
+    }
+
+    /// Simulates a power loss on a file system that orders data writes. `surviving` receives the
+    /// number of unsynced bytes of a file, and returns how many of them the file keeps. Of those,
+    /// the sectors of `sector_bytes` for which `is_written` returns false are zeros.
+    pub fn crash_by_sector(
+        &self,
+        sector_bytes: usize,
+        mut surviving: impl FnMut(usize) -> usize,
+        mut is_written: impl FnMut() -> bool,
+    ) {
+        *self.changes_left.lock() = None;
+        for file in self.files.lock().values_mut() {
+            let mut unsynced = file.bytes.split_off(file.synced_len);
+            if !unsynced.is_empty() {
+                unsynced.truncate(surviving(unsynced.len()));
+            }
+
+            let lost = unsynced.chunks_mut(sector_bytes).filter(|_| !is_written());
+            lost.for_each(|sector| sector.fill(0));
+            file.bytes.append(&mut unsynced);
+            file.synced_len = file.bytes.len();
+        }
+    }
+
+    /// Makes all changes and syncs after the next `count` fail, until [`MemoryFiles::crash_by_sector`].
+    pub fn fail_after(&self, count: usize) {
+        *self.changes_left.lock() = Some(count);
+    }
+
+    fn begin_change(&self) -> Result<(), StorageError> {
+        if let Some(left) = &mut *self.changes_left.lock() {
+            *left = left.checked_sub(1).ok_or_else(|| StorageError::Io {
+                detail: "injected".to_owned(),
+            })?;
+        }
+        Ok(())
     }
 
     /// Inverts the byte at `offset` in file `number`, if that byte exists.
@@ -70,17 +112,17 @@ impl MemoryFiles {
     fn with_file<T>(
         &self,
         number: u32,
-        action: impl FnOnce(&mut MemoryValueFile) -> T,
+        action: impl FnOnce(&mut MemoryFile) -> T,
     ) -> Result<T, StorageError> {
         let mut files = self.files.lock();
-        let missing = || corruption_error(format!("value file {number} is missing"));
+        let missing = || corruption_error(format!("file {number} is missing"));
         files.get_mut(&number).map(action).ok_or_else(missing)
     }
 }
 
-impl ValueFileBackend for MemoryFiles {
+impl FileBackend for MemoryFiles {
     fn list(&self) -> Result<Vec<(u32, u64)>, StorageError> {
-        let len = |file: &MemoryValueFile| file.bytes.len().saturating_as::<u64>();
+        let len = |file: &MemoryFile| file.bytes.len().saturating_as::<u64>();
         let files = self.files.lock();
         Ok(files
             .iter()
@@ -89,20 +131,22 @@ impl ValueFileBackend for MemoryFiles {
     }
 
     fn create(&self, number: u32) -> Result<(), StorageError> {
-        let replaced = self.files.lock().insert(number, MemoryValueFile::default());
+        self.begin_change()?;
+        let replaced = self.files.lock().insert(number, MemoryFile::default());
         assert!(
             replaced.is_none(),
-            "internal error: a value file with this number already exists"
+            "internal error: a file with this number already exists"
         );
         Ok(())
     }
 
     fn append(&self, number: u32, offset: u64, bytes: &[u8]) -> Result<(), StorageError> {
+        self.begin_change()?;
         self.with_file(number, |file| {
             let offset = offset.saturating_as::<usize>();
             assert!(
                 offset == file.bytes.len(),
-                "internal error: the append offset is not the end of the value file"
+                "internal error: the append offset is not the end of the file"
             );
             file.bytes.extend_from_slice(bytes);
         })
@@ -116,11 +160,24 @@ impl ValueFileBackend for MemoryFiles {
             let target = file.bytes.get_mut(range);
             target.map(|target| target.copy_from_slice(bytes))
         })?
-        .ok_or_else(|| corruption_error(format!("value file {number} is too short")))
+        .ok_or_else(|| corruption_error(format!("file {number} is too short")))
     }
 
     fn sync(&self, number: u32) -> Result<(), StorageError> {
+        self.begin_change()?;
         self.with_file(number, |file| file.synced_len = file.bytes.len())
+    }
+
+    fn truncate(&self, number: u32, len: u64) -> Result<(), StorageError> {
+        self.begin_change()?;
+        self.with_file(number, |file| {
+            file.bytes.truncate(len.saturating_as());
+            file.synced_len = file.bytes.len();
+        })
+    }
+
+    fn path(&self, number: u32) -> PathBuf {
+        number.to_string().into()
     }
 
     fn read(&self, number: u32, offset: u64, into: &mut [u8]) -> Result<(), StorageError> {
@@ -129,10 +186,12 @@ impl ValueFileBackend for MemoryFiles {
             let source = file.bytes.get(offset..offset.saturating_add(into.len()));
             source.map(|source| into.copy_from_slice(source))
         })?
-        .ok_or_else(|| corruption_error(format!("value file {number} is too short")))
+        .ok_or_else(|| corruption_error(format!("file {number} is too short")))
     }
 
     fn remove(&self, number: u32) {
-        self.files.lock().remove(&number);
+        if self.begin_change().is_ok() {
+            self.files.lock().remove(&number);
+        }
     }
 }

@@ -1,5 +1,5 @@
-//! Stores the value files (append-only files that hold large values) on disk, in a subdirectory of
-//! the database: `STORE/values/000012.values`.
+//! Stores numbered files in a subdirectory of the database: those of the value log, such as
+//! `STORE/values/000012.values`, or those of the journal, such as `STORE/journal/000012.journal`.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -10,18 +10,16 @@ use std::sync::Arc;
 
 use az::SaturatingAs;
 use parking_lot::Mutex;
+use rustix::fs::{FallocateFlags, fallocate};
 
 use super::errors;
 use super::free_space::SpaceBudget;
-use crate::{StorageError, ValueFileBackend};
+use crate::{FileBackend, StorageError};
 
-/// The name of the subdirectory of the database that holds the value files.
-const DIR_NAME: &str = "values";
-const EXTENSION: &str = "values";
-
-/// The maximum number of cached open files. They share the process's file descriptor limit with its
+/// The maximum numbers of cached open files. They share the process's file descriptor limit with its
 /// sockets and SST files.
-const OPEN_FILES_MAX: usize = 64;
+const OPEN_VALUE_FILES_MAX: usize = 64;
+const OPEN_SEGMENTS_MAX: usize = 8;
 
 /// The number of newest files that always stay open. Linux may forget a writeback error of a file
 /// that is closed between the write and the fsync.
@@ -31,54 +29,87 @@ const NEWEST_OPEN_FILES_MAX: usize = 4;
 /// copies the value.
 const SPACE_AMPLIFICATION: u64 = 2;
 
-/// The directory of value files on disk, with a cache of open file handles.
-pub(super) struct DiskValueFiles {
+/// A directory of numbered files on disk, with a cache of open file handles.
+pub(super) struct DiskFiles {
     dir: PathBuf,
-    space: SpaceBudget,
+    /// The name of the directory, and the extension of its files.
+    name: &'static str,
+    /// `None` if the space for writes has been claimed earlier.
+    space: Option<SpaceBudget>,
+    /// The disk space that a new file gets in advance.
+    allocated_bytes: u64,
+    open_files_max: usize,
     /// An LRU cache of open files. The most recently used file is last.
     open_files: Mutex<VecDeque<(u32, Arc<File>)>>,
     /// Open handles to the most recently created files, oldest first.
     newest_files: Mutex<VecDeque<(u32, Arc<File>)>>,
 }
 
-impl DiskValueFiles {
+impl DiskFiles {
     /// Creates the backend for the value files of the database in the directory `store`. A missing
-    /// value directory is treated as empty until [`DiskValueFiles::create_dir`] is called.
-    pub(super) fn new(store: &Path, reserve_bytes: u64) -> Self {
-        let dir = store.join(DIR_NAME);
+    /// directory is treated as empty until [`DiskFiles::create_dir`] is called.
+    pub(super) fn for_values(store: &Path, reserve_bytes: u64) -> Self {
+        let files = Self::new(store, "values", OPEN_VALUE_FILES_MAX);
+        let space = SpaceBudget::new(&files.dir, reserve_bytes, SPACE_AMPLIFICATION);
         Self {
-            space: SpaceBudget::new(&dir, reserve_bytes, SPACE_AMPLIFICATION),
-            dir,
+            space: Some(space),
+            ..files
+        }
+    }
+
+    /// The same for the segments of the journal.
+    pub(super) fn for_journal(store: &Path, segment_bytes: u64) -> Self {
+        Self {
+            allocated_bytes: segment_bytes,
+            ..Self::new(store, "journal", OPEN_SEGMENTS_MAX)
+        }
+    }
+
+    fn new(store: &Path, name: &'static str, open_files_max: usize) -> Self {
+        Self {
+            dir: store.join(name),
+            name,
+            space: None,
+            allocated_bytes: 0,
+            open_files_max,
             open_files: Mutex::default(),
             newest_files: Mutex::default(),
         }
     }
 
-    /// Creates the directory of the value files if it is missing.
+    /// Creates the directory if it is missing.
     pub(super) fn create_dir(&self) -> Result<(), StorageError> {
         crate::create_dir_durably(&self.dir)
             .map_err(|error| self.write_error("create", &self.dir, &error))
     }
 
     pub(super) fn set_reserve_usable(&self, is_usable: bool) {
-        self.space.set_reserve_usable(is_usable);
+        if let Some(space) = &self.space {
+            space.set_reserve_usable(is_usable);
+        }
     }
 
     /// Converts an I/O error from creating or appending to a value file. No record points to the
     /// new bytes yet, so a write to a full disk has had no effect and fails with `DiskFull`.
     fn write_error(&self, action: &str, path: &Path, error: &std::io::Error) -> StorageError {
-        if matches!(
+        let is_full = matches!(
             error.kind(),
             ErrorKind::StorageFull | ErrorKind::QuotaExceeded
-        ) {
-            self.space.disk_full_error()
-        } else {
-            errors::from_io(action, path, error)
+        );
+        match &self.space {
+            Some(space) if is_full => space.disk_full_error(),
+            Some(_) | None => errors::from_io(action, path, error),
         }
     }
 
-    fn path(&self, number: u32) -> PathBuf {
-        self.dir.join(format!("{number:06}.{EXTENSION}"))
+    /// Reserves the space of a new file, so that fsyncs need not allocate it, and so that accepted
+    /// writes fit even if another program fills the disk. Without it, the file still works.
+    fn allocate(&self, file: &File) {
+        if self.allocated_bytes > 0
+            && let Err(error) = fallocate(file, FallocateFlags::KEEP_SIZE, 0, self.allocated_bytes)
+        {
+            tracing::debug!(%error, "cannot allocate a file in advance");
+        }
     }
 
     /// Returns a handle to a file, and opens the file if it is not cached.
@@ -98,7 +129,7 @@ impl DiskValueFiles {
             None => Arc::new(self.open_file(number)?),
         };
         open.push_back((number, Arc::clone(&file)));
-        if open.len() > OPEN_FILES_MAX {
+        if open.len() > self.open_files_max {
             open.pop_front();
         }
         Ok(file)
@@ -112,16 +143,16 @@ impl DiskValueFiles {
 }
 
 /// Parses the number from a file name such as `000012.values`.
-fn parse_file_number(path: &Path) -> Option<u32> {
-    let is_value_file = path.extension().is_some_and(|found| found == EXTENSION);
+fn parse_file_number(path: &Path, extension: &str) -> Option<u32> {
+    let has_extension = path.extension().is_some_and(|found| found == extension);
     path.file_stem()
-        .filter(|_| is_value_file)?
+        .filter(|_| has_extension)?
         .to_str()?
         .parse()
         .ok()
 }
 
-impl ValueFileBackend for DiskValueFiles {
+impl FileBackend for DiskFiles {
     fn list(&self) -> Result<Vec<(u32, u64)>, StorageError> {
         let fail = |error: std::io::Error| errors::from_io("list", &self.dir, &error);
         let mut files = Vec::new();
@@ -131,7 +162,7 @@ impl ValueFileBackend for DiskValueFiles {
         };
         for entry in entries {
             let entry = entry.map_err(fail)?;
-            let Some(number) = parse_file_number(&entry.path()) else {
+            let Some(number) = parse_file_number(&entry.path(), self.name) else {
                 continue;
             };
             match entry.metadata() {
@@ -153,6 +184,8 @@ impl ValueFileBackend for DiskValueFiles {
             self.remove(number);
             return Err(fail(error));
         }
+        self.allocate(&file);
+
         let mut created = self.newest_files.lock();
         created.push_back((number, Arc::new(file)));
         if created.len() > NEWEST_OPEN_FILES_MAX {
@@ -162,8 +195,9 @@ impl ValueFileBackend for DiskValueFiles {
     }
 
     fn append(&self, number: u32, offset: u64, bytes: &[u8]) -> Result<(), StorageError> {
-        let len = bytes.len().saturating_as::<u64>();
-        self.space.claim_bytes(len)?;
+        if let Some(space) = &self.space {
+            space.claim_bytes(bytes.len().saturating_as())?;
+        }
         let written = self.file_handle(number)?.write_all_at(bytes, offset);
         written.map_err(|error| self.write_error("write", &self.path(number), &error))
     }
@@ -182,6 +216,19 @@ impl ValueFileBackend for DiskValueFiles {
         synced.map_err(|error| errors::from_io("sync", &self.path(number), &error))
     }
 
+    fn truncate(&self, number: u32, len: u64) -> Result<(), StorageError> {
+        let (file, path) = (self.file_handle(number)?, self.path(number));
+        tracing::warn!(file = %path.display(), len, "truncating a file: its last write was interrupted by a crash");
+        let truncated = file.set_len(len).and_then(|()| file.sync_all());
+        truncated.map_err(|error| errors::from_io("truncate", &path, &error))?;
+        self.allocate(&file);
+        Ok(())
+    }
+
+    fn path(&self, number: u32) -> PathBuf {
+        self.dir.join(format!("{number:06}.{}", self.name))
+    }
+
     fn read(&self, number: u32, offset: u64, into: &mut [u8]) -> Result<(), StorageError> {
         let read = self.file_handle(number)?.read_exact_at(into, offset);
         read.map_err(|error| errors::from_read("read", &self.path(number), &error))
@@ -195,7 +242,7 @@ impl ValueFileBackend for DiskValueFiles {
         if let Err(error) = std::fs::remove_file(&path)
             && error.kind() != ErrorKind::NotFound
         {
-            tracing::warn!(%error, file = %path.display(), "cannot remove an unused value file");
+            tracing::warn!(%error, file = %path.display(), "cannot remove an unused file");
         }
     }
 }
@@ -209,7 +256,7 @@ mod tests {
     #[test]
     fn only_exhausted_disk_or_quota_is_reported_as_disk_full() {
         let store = tempfile::tempdir().unwrap();
-        let files = DiskValueFiles::new(store.path(), 0);
+        let files = DiskFiles::for_values(store.path(), 0);
         let error = |errno: Errno| files.write_error("create", store.path(), &errno.into());
         assert!(matches!(error(Errno::NOSPC), StorageError::DiskFull { .. }));
         assert!(matches!(error(Errno::DQUOT), StorageError::DiskFull { .. }));

@@ -1,0 +1,167 @@
+//! The journal's background work: syncs forgotten batches, and keeps the journal within its budget
+//! by retiring its oldest segments.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use az::SaturatingAs;
+
+use super::segment::{Segment, SegmentReader};
+use super::{Inserted, JournalEngine};
+use crate::{Op, StorageError};
+
+/// A segment is retired early if its live records are at most its size divided by this number. The
+/// few records of an idle shard thus keep no later segments alive.
+const SPARSE_DIVISOR: u64 = 16;
+
+/// The number of retired segments for which the tables are flushed. Each flush is a table to compact.
+const SEGMENTS_PER_FLUSH: usize = 4;
+
+/// The size of the records that are moved at once, during which no batch is inserted.
+const MOVE_BYTES: usize = 256 << 10;
+
+/// The segments that have been retired but not deleted.
+#[derive(Debug, Default)]
+pub(super) struct Retirement {
+    /// Recovery needs these until the tables are flushed.
+    unflushed: Vec<Arc<Segment>>,
+    /// Views may still read these.
+    flushed: VecDeque<Arc<Segment>>,
+    /// The last frame that had a batch at the previous maintenance.
+    seen_frame: u64,
+}
+
+impl JournalEngine {
+    /// Does the background work that is due, including the migration to a journal, before which it
+    /// calls `prepare`. With `is_low_on_space`, retires all segments that it can.
+    pub fn maintain(
+        &self,
+        is_low_on_space: bool,
+        prepare: &dyn Fn() -> Result<(), StorageError>,
+    ) -> Result<(), StorageError> {
+        self.shared.check_failed()?;
+        let mut retirement = self.retirement.lock();
+        if self.is_enabled.load(Ordering::Acquire) && !self.is_active() {
+            prepare()?;
+            self.migrate()?;
+        }
+        if !self.is_active() {
+            return Ok(());
+        }
+
+        // Only batches that have waited since the previous call get an fsync of their own.
+        let last_used = self.open_frame.lock().last_used();
+        let seen_frame = std::mem::replace(&mut retirement.seen_frame, last_used);
+        self.commit(seen_frame)?;
+        self.insert_up_to(seen_frame, &mut self.inserted.lock())?;
+
+        let is_urgent = is_low_on_space || seen_frame == last_used;
+        let retired = self.retire(&mut retirement, is_low_on_space, is_urgent);
+        self.shared.fail_on(retired)
+    }
+
+    /// Makes a writer retire segments, because the background work does not keep up.
+    pub(super) fn catch_up_with_budget(&self) -> Result<(), StorageError> {
+        self.retire(&mut self.retirement.lock(), false, false)
+    }
+
+    /// Returns whether the journal exceeds `multiple` times its budget.
+    pub(super) fn is_over_budget(&self, inserted: &Inserted, multiple: u64) -> bool {
+        let (options, overlay) = (&self.shared.options, self.overlay.read());
+        let bytes: u64 = overlay.segments.values().map(|segment| segment.len()).sum();
+        bytes > multiple * options.budget_bytes
+            || inserted.usage.records > multiple * options.stream_records_max
+    }
+
+    fn retire(
+        &self,
+        retirement: &mut Retirement,
+        retires_all: bool,
+        is_urgent: bool,
+    ) -> Result<(), StorageError> {
+        // Writes continue meanwhile, so the segments that they fill are left for the next call.
+        let end = self.inserted.lock().progress.segment;
+        while let Some(segment) = self.next_to_retire(end, retires_all) {
+            self.retire_oldest(&segment)?;
+            retirement.unflushed.push(segment);
+            if retirement.unflushed.len() >= SEGMENTS_PER_FLUSH {
+                self.delete_retired(retirement, true)?;
+            }
+        }
+        self.delete_retired(retirement, is_urgent)
+    }
+
+    fn next_to_retire(&self, end: u32, retires_all: bool) -> Option<Arc<Segment>> {
+        let inserted = self.inserted.lock();
+        let oldest = Arc::clone(self.overlay.read().segments.range(..end).next()?.1);
+        let is_sparse = inserted.usage.live_bytes(oldest.number) <= oldest.len() / SPARSE_DIVISOR;
+        (retires_all || is_sparse || self.is_over_budget(&inserted, 1)).then_some(oldest)
+    }
+
+    fn retire_oldest(&self, segment: &Segment) -> Result<(), StorageError> {
+        let bugs = self.shared.options.injected_bugs;
+        let is_live = self.inserted.lock().usage.live_bytes(segment.number) > 0;
+        if is_live && !bugs.retire_without_move.is_on() {
+            self.move_records(segment.number)?;
+        }
+
+        let mut inserted = self.inserted.lock();
+        inserted.progress.first_segment = segment.number + 1;
+        self.tables.insert(&[&inserted.progress.to_op()])?;
+        Arc::make_mut(&mut self.overlay.write().segments).remove(&segment.number);
+        Ok(())
+    }
+
+    /// Moves the live stream records of a segment into the tables.
+    fn move_records(&self, segment: u32) -> Result<(), StorageError> {
+        let overlay = self.overlay.read().clone();
+        let mut reader = SegmentReader::new(&self.shared, &overlay.segments);
+        let mut live = overlay.streams.in_segment(segment).peekable();
+        while live.peek().is_some() {
+            let (mut records, mut bytes) = (Vec::new(), 0);
+            while let Some((key, location)) = live.next_if(|_| bytes < MOVE_BYTES) {
+                bytes += key.len() + location.record_bytes.saturating_as::<usize>();
+                records.push((key, location, reader.read(location)?));
+            }
+
+            // A record that has been deleted or replaced meanwhile must not return.
+            let mut inserted = self.inserted.lock();
+            let mut streams = self.overlay.read().streams.clone();
+            let mut ops = Vec::new();
+            for (key, location, value) in records {
+                if streams.get(&key) == Some(location) {
+                    streams.remove(&key, &mut inserted.usage);
+                    let key = key.into();
+                    ops.push(Op::Put { key, value });
+                }
+            }
+            self.tables.insert(&ops.iter().collect::<Vec<_>>())?;
+            self.overlay.write().streams = streams;
+        }
+        Ok(())
+    }
+
+    fn delete_retired(
+        &self,
+        retirement: &mut Retirement,
+        may_flush: bool,
+    ) -> Result<(), StorageError> {
+        let bugs = self.shared.options.injected_bugs;
+        if may_flush && !retirement.unflushed.is_empty() {
+            if !bugs.delete_before_flush.is_on() {
+                self.tables.flush()?;
+            }
+            retirement.flushed.extend(retirement.unflushed.drain(..));
+        }
+
+        retirement.flushed.retain(|segment| {
+            let is_read = Arc::strong_count(segment) > 1 && !bugs.delete_under_view.is_on();
+            if !is_read {
+                self.shared.files.remove(segment.number);
+            }
+            is_read
+        });
+        Ok(())
+    }
+}
