@@ -10,6 +10,8 @@
 
 mod background_reads;
 mod conformance;
+mod journal_crashes;
+mod journal_faults;
 mod journal_fixture;
 mod memory_faults;
 mod rocks_crashes;
