@@ -63,6 +63,9 @@ impl NodeContext {
         if catalog.level >= FeatureLevel::VALUE_LOG {
             self.engine.enable_value_log();
         }
+        if catalog.level >= FeatureLevel::JOURNAL {
+            self.engine.enable_journal();
+        }
         self.catalog = catalog;
     }
 

@@ -88,6 +88,16 @@ async fn expect_rebuilt(cluster: &Cluster, node: usize) {
 /// all records are in tables.
 async fn start_and_stop_first(zones: &[usize]) -> (Cluster, DiskEngine) {
     let mut cluster = Cluster::start(zones, &[]);
+    let journal = cluster.nodes[0].data.join("store/journal/000001.journal");
+    let has_frames = async || {
+        cluster.put_until_acknowledged(0, "key0", &value(0)).await;
+        let file = journal.metadata().map_err(|error| error.to_string())?;
+        (file.len() > 0)
+            .then_some(())
+            .ok_or("the journal is empty".to_owned())
+    };
+    eventually(has_frames).await.unwrap();
+
     for key in 0..KEYS {
         cluster
             .put_until_acknowledged(0, &format!("key{key}"), &value(key))
@@ -101,14 +111,14 @@ async fn start_and_stop_first(zones: &[usize]) -> (Cluster, DiskEngine) {
     (cluster, engine)
 }
 
-/// Returns the table with the versions of the keys, which is the first one that RocksDB has flushed.
+/// Returns the table with the versions of the keys, which is the largest one.
 fn state_table(data: &Path) -> PathBuf {
     let files = std::fs::read_dir(data.join("store"))
         .unwrap()
         .map(|entry| entry.unwrap().path());
     files
         .filter(|path| path.extension().is_some_and(|ext| ext == "sst"))
-        .min()
+        .max_by_key(|path| path.metadata().unwrap().len())
         .unwrap()
 }
 
@@ -161,6 +171,32 @@ async fn unusable_store_with_the_only_replicas_of_a_zone_is_kept() {
         "{log}"
     );
     assert!(state_table(&cluster.nodes[0].data).exists());
+}
+
+/// Damages the first frame of the journal, which later frames prove to have been synced.
+fn damage_journal(cluster: &Cluster) {
+    let segment = cluster.nodes[0].data.join("store/journal/000001.journal");
+    overwrite(&segment, 40);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn node_with_a_damaged_journal_reports_it_and_is_rebuilt() {
+    let (mut cluster, store) = start_and_stop_first(&[3]).await;
+    drop(store);
+    damage_journal(&cluster);
+    cluster.spawn(0);
+    expect_rebuilt(&cluster, 0).await;
+    assert!(cluster.log(0).contains("fsynced writes are damaged"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_node_does_not_start_with_a_damaged_journal() {
+    let (cluster, store) = start_and_stop_first(&[1]).await;
+    drop(store);
+    damage_journal(&cluster);
+    let (code, log) = run_to_exit(cluster.command(0));
+    assert_eq!(code, Some(1));
+    assert!(log.contains("fsynced writes are damaged"), "{log}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -232,6 +232,9 @@ impl FeatureLevel {
     /// The leaders of a keyspace gather on one node of each zone. Same level as `TTL_CHANGES`.
     pub const GATHERED_LEADERS: Self = Self::TTL_CHANGES;
 
+    /// Nodes log their writes in a journal. Same level as `TTL_CHANGES`.
+    pub const JOURNAL: Self = Self::TTL_CHANGES;
+
     /// The newest level that this release supports.
     pub const NEWEST: Self = Self::TTL_CHANGES;
 
