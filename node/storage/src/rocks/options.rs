@@ -31,8 +31,14 @@ const WRITE_BUFFERS: i32 = 4;
 
 /// The refill period of RocksDB's rate limiter for background writes, in microseconds.
 ///
-/// The period is short, so that a WAL fsync waits behind a small burst at most.
-const REFILL_PERIOD_US: i64 = 1_000;
+/// The period is short, so that requests wait behind a small burst at most. It is longer than a thread's
+/// wait for a busy CPU, which the limiter would take for a period without work.
+const REFILL_PERIOD_US: i64 = 5_000;
+/// The size of a flush's or compaction's writes. It is less than the bytes of one period, so a job that could
+/// go faster waits in every period. With larger writes, it computes for whole periods, and the rate never rises.
+const TABLE_WRITE_BYTES: u64 = 64 << 10;
+/// A lower maximum rate is used as it is, because writes would stall at a twentieth of it.
+const PACED_RATE_MIN: u64 = 320 * MIB;
 /// The fairness setting of RocksDB's rate limiter: compactions are served before flushes once in
 /// this many times, so that they do not starve.
 const RATE_LIMITER_FAIRNESS: i32 = 10;
@@ -168,10 +174,7 @@ pub(super) fn db_options(options: &RocksOptions, recovery: DBRecoveryMode) -> Op
     // Write back in small steps, so that a background flush does not stall WAL fsyncs with one
     // large burst.
     db.set_bytes_per_sync(MIB);
-    // The rate is fixed. RocksDB's auto-tuning raises it only if writers wait in 90 % of the periods.
-    // A compaction also computes, so it would stay at a twentieth of the rate even while writes stall.
-    let rate_max = options.background_bytes_per_s.saturating_as::<i64>();
-    db.set_ratelimiter(rate_max, REFILL_PERIOD_US, RATE_LIMITER_FAIRNESS);
+    pace_background_writes(&mut db, options.background_bytes_per_s);
     // Compactions run at normal priority. At a lower priority, other busy programs on the machine
     // would starve them, and writes would stall.
     db.set_max_background_jobs(options.background_jobs());
@@ -185,6 +188,19 @@ pub(super) fn db_options(options: &RocksOptions, recovery: DBRecoveryMode) -> Op
     db.enable_statistics();
     db.set_statistics_level(StatsLevel::ExceptHistogramOrTimers);
     db
+}
+
+/// Lets a short flush or compaction run at a twentieth of `rate_max`, so that it does not disturb requests.
+/// While work is left, the rate doubles every 7 s.
+fn pace_background_writes(db: &mut Options, rate_max: u64) {
+    let set_limiter = if rate_max < PACED_RATE_MIN {
+        Options::set_ratelimiter
+    } else {
+        Options::set_auto_tuned_ratelimiter
+    };
+    let rate_max = rate_max.saturating_as();
+    set_limiter(db, rate_max, REFILL_PERIOD_US, RATE_LIMITER_FAIRNESS);
+    db.set_writable_file_max_buffer_size(TABLE_WRITE_BYTES);
 }
 
 /// Returns descriptors for the column families in `names`. The families share one block cache.
@@ -321,7 +337,7 @@ mod tests {
 
     #[test]
     fn flush_is_throttled_to_the_configured_rate_and_no_further() {
-        const PERIODS: u64 = 200;
+        const PERIODS: u64 = 50;
         const BYTES_PER_PERIOD: u64 = 20_000;
         let options = RocksOptions {
             background_bytes_per_s: BYTES_PER_PERIOD * 1_000_000 / REFILL_PERIOD_US.unsigned_abs(),
