@@ -77,10 +77,11 @@ wait_until "both nodes are back in service" status_shows "The cluster is healthy
 kv node settle --wait 1m
 
 kv scrub
-# The restart of n3 has flushed its records to tables. Those of the log are soon deleted, so all tables are damaged.
-for table in "$work"/n3/store/*.sst; do flip "$table" 50; done
-# Some values in this file belong to replicas that have moved away, so several are damaged.
-for percent in $(seq 5 10 95); do flip "$work/n1/store/values/000000.values" "$percent"; done
+# The restart of n3 has flushed its records to tables. Some records and values belong to replicas that have moved away and are never
+# read again, so each file is damaged in several places.
+for file in "$work"/n3/store/*.sst "$work/n1/store/values/000000.values"; do
+    for percent in $(seq 5 10 95); do flip "$file" "$percent"; done
+done
 wait_until "the node with damaged tables is rebuilt" is_rebuilt n3
 wait_until "the node with damaged values is repaired" is_repaired n1
 wait_until "the cluster is healthy" status_shows "The cluster is healthy"
