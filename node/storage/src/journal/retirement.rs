@@ -57,13 +57,17 @@ impl JournalEngine {
         self.insert_up_to(seen_frame, &mut self.inserted.lock())?;
 
         let is_urgent = is_low_on_space || seen_frame == last_used;
-        let retired = self.retire(&mut retirement, is_low_on_space, is_urgent);
+        let retired = self
+            .retire(&mut retirement, is_low_on_space)
+            .and_then(|()| self.delete_retired(&mut retirement, is_urgent));
         self.shared.fail_on(retired)
     }
 
     /// Makes a writer retire segments, because the background work does not keep up.
     pub(super) fn catch_up_with_budget(&self) -> Result<(), StorageError> {
-        self.retire(&mut self.retirement.lock(), false, false)
+        let mut retirement = self.retirement.lock();
+        self.retire(&mut retirement, false)?;
+        self.delete_retired(&mut retirement, false)
     }
 
     /// Returns whether the journal exceeds `multiple` times its budget.
@@ -74,12 +78,7 @@ impl JournalEngine {
             || inserted.usage.records > multiple * options.stream_records_max
     }
 
-    fn retire(
-        &self,
-        retirement: &mut Retirement,
-        retires_all: bool,
-        is_urgent: bool,
-    ) -> Result<(), StorageError> {
+    fn retire(&self, retirement: &mut Retirement, retires_all: bool) -> Result<(), StorageError> {
         // Writes continue meanwhile, so the segments that they fill are left for the next call.
         let end = self.inserted.lock().progress.segment;
         while let Some(segment) = self.next_to_retire(end, retires_all) {
@@ -89,7 +88,7 @@ impl JournalEngine {
                 self.delete_retired(retirement, true)?;
             }
         }
-        self.delete_retired(retirement, is_urgent)
+        Ok(())
     }
 
     fn next_to_retire(&self, end: u32, retires_all: bool) -> Option<Arc<Segment>> {
