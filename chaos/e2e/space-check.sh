@@ -25,6 +25,9 @@ has_less_than_mib() { (($(free_mib "$1") < $2)); }
 unfill() { rm -f "$disks"/n*/filler; }
 fill() { fallocate --length "$(($(free_mib "$1") - $2))M" "$disks/$1/filler"; } # a node, and the MiB to leave free
 
+# Nodes measure their disks twice per second, and no command shows the result. A copy that is accepted earlier pauses indefinitely.
+fill_and_await() { fill "$@" && sleep 1; }
+
 load() { # a keyspace, the number of keys, and the size of a value
     head -c "$(($2 * $3 * 3 / 4))" /dev/urandom | base64 --wrap "$3" | awk '{ printf "{\"key\":\"k%d\",\"value\":\"%s\"}\n", NR, $0 }' >"$work/keys.jsonl"
     kv --zone z1 --keyspace "$1" import "$work/keys.jsonl" >/dev/null
@@ -49,8 +52,12 @@ from=$((leader % 3 + 1))
 to=$((from % 3 + 1))
 kv keyspace create backlog --shards 1 --zones "z$from,z$to" >/dev/null
 kv lag --wait 60s >/dev/null
-kv fault block "z$from" "z$to" >/dev/null
-value=$(head -c 75000 /dev/urandom | base64 --wrap 0)
+# Replication would be relayed around a blocked link.
+kv fault bandwidth "z$from" "z$to" 1mbit >/dev/null
+for n in $(seq 60); do
+    value=$(head -c 75000 /dev/urandom | base64 --wrap 0)
+    "$bin/kv" --endpoints "$net.$from:7400" --keyspace backlog put "k$n" "$value" >/dev/null
+done
 touch "$work/writes"
 while [[ -e $work/writes ]]; do
     "$bin/kv" --endpoints "$net.$from:7400" --keyspace backlog put key "$value" >/dev/null
@@ -71,13 +78,13 @@ load big 400 100000
 for i in 1 2 3; do burn "$i" && start "n$i" --cluster "$work/cluster.toml"; done
 eventually kv health
 kv backup create "$work/backups" --keyspace big >/dev/null
-fill n2 180
+fill_and_await n2 180
 eventually refused "node n2 has" restore "$work/backups" --keyspace big --as copy
 refused "node n2 has" keyspace alter big --shards 3
 unfill
 join 4 z3 1
 kv node settle >/dev/null
-fill n4 162
+fill_and_await n4 162
 eventually refused "node n4 has" node drain n3
 unfill
 say "a split, a restore and a drain that do not fit are rejected"
