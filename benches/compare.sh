@@ -17,6 +17,10 @@ net=127.79.$((RANDOM % 250 + 1))
 start_meridian "z:$net.1" "z:$net.2" "z:$net.3"
 start_redis "$net.1" "$net.2" "$net.3"
 
+# A new cluster elects the leaders of its first keyspace before its feature level lets them gather, and moves them after about 20 s.
+is_gathered() { [[ $("$bin/kv" --endpoints "$net.1:7400" status) == *" 5 of 5 "* ]]; }
+await n1 is_gathered
+
 etcd=kind=etcd
 for i in 1 2 3; do
     set_etcd_flags "$i" "$net.1" "$net.2" "$net.3"
