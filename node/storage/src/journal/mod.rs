@@ -111,7 +111,7 @@ pub struct JournalEngine {
 
     // The locks are taken in this order.
     retirement: Mutex<Retirement>,
-    /// What the tables have received. Held while they or the index of the streams are changed.
+    /// The tables' position in the journal. Held while the tables or the index of the streams change.
     inserted: Mutex<Inserted>,
     open_frame: Mutex<OpenFrame>,
     overlay: RwLock<Overlay>,

@@ -22,7 +22,7 @@ pub(super) struct PendingBatch {
     outcome: OnceLock<Outcome>,
 }
 
-/// What remains of a batch once later changes have replaced earlier ones.
+/// The net effect of a batch, without the changes that its later changes replace.
 #[derive(Debug)]
 struct Outcome {
     /// The positions of the puts and deletes in key order. They apply after `deleted`.

@@ -43,7 +43,7 @@ const PAUSE_MIN: Duration = Duration::from_millis(20);
 /// After each unit of work, the GC thread pauses for this multiple of the work's duration.
 const PAUSE_FACTOR: u32 = 3;
 
-/// What the engine knows about its caller's records.
+/// The functions with which the engine inspects its caller's records.
 #[derive(Clone, Copy, Debug)]
 pub struct RecordLayout {
     /// Finds the values in a record.
