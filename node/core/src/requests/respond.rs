@@ -27,11 +27,15 @@ impl Core {
     /// Fails the request whose proposal Raft did not append to the log.
     pub(crate) fn fail_rejected_proposal(&mut self, id: GroupId, proposal: ProposalWaiter) {
         if let Some(waiter) = self.tracker.waiters.take(proposal.ticket) {
-            let group = self.groups.group(id);
-            let error = group.map_or(
-                Error::NotLeader { leader: None },
-                Group::dropped_proposal_error,
-            );
+            let error = if matches!(waiter.reason, WaitReason::LeaseEnd(_)) {
+                // The lease is marked as ending, so this leader or the next ends it without the request.
+                waiter.reason.timeout_error()
+            } else {
+                self.groups.group(id).map_or(
+                    Error::NotLeader { leader: None },
+                    Group::dropped_proposal_error,
+                )
+            };
             self.complete_waiter(waiter, Err(error));
         }
     }

@@ -10,6 +10,7 @@ use meridian_core::api::request::{
 use meridian_core::api::write::WriteIntent;
 use meridian_core::catalog::Sharding;
 use meridian_core::catalog::{Policy, shard_of};
+use meridian_core::error::EffectStatus;
 use meridian_core::ids::{KeyspaceId, NodeId, RequestId, ShardId};
 use meridian_core::limits::{LEASE_TTL_MS_MAX, LEASES_MAX};
 use meridian_core::reads::serve;
@@ -602,4 +603,20 @@ fn renewal_before_a_planned_leader_change_keeps_its_full_ttl() {
 
     world.run(7_900);
     assert!(is_held(&mut world));
+}
+
+#[test]
+fn release_that_a_leadership_transfer_interrupts_does_not_claim_to_have_had_no_effect() {
+    let (mut world, lease) = cluster_with_long_lease();
+    let old = world.leader("a");
+    let (node, condition) = (crate::cores::node_id(old), NodeCondition::DiskLow);
+    world.input(old, Input::NodeCondition { node, condition });
+    // The transfer begins, and cannot finish.
+    world.isolate(old);
+    world.run(2 * TICK_MS);
+
+    let release = world.send_within(old, Request::Shard(ending(lease)), 1_000);
+    let error = world.take_response(release).unwrap().unwrap_err();
+    assert_eq!(error.effect(), EffectStatus::Unknown, "{error:?}");
+    assert!(error.is_retryable());
 }
