@@ -14,11 +14,18 @@ impl<T: Send + 'static> BackgroundRead<T> {
     /// Has `engine` run `read`. The function must own a view and not the engine, which waits for its
     /// reads when it is dropped.
     pub fn start(engine: &dyn Engine, read: impl FnOnce() -> T + Send + 'static) -> Self {
+        Self::start_with(read, |job| engine.schedule_read(job))
+    }
+
+    pub(crate) fn start_with(
+        read: impl FnOnce() -> T + Send + 'static,
+        schedule: impl FnOnce(ReadJob),
+    ) -> Self {
         let state = Arc::new(ReadState {
             read: Mutex::new(Some(Box::new(read))),
             result: Mutex::new(None),
         });
-        engine.schedule_read(ReadJob(Arc::<ReadState<T>>::downgrade(&state)));
+        schedule(ReadJob(Arc::<ReadState<T>>::downgrade(&state)));
         Self(state)
     }
 

@@ -8,7 +8,7 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
-use crate::{Batch, DamagedRecord, PartialRecord, ReadJob, StorageError};
+use crate::{Batch, DamagedRecord, NewTable, PartialRecord, ReadJob, StorageError};
 
 /// The callback that a scan invokes with each key and value. Returning `Break` ends the scan.
 pub type ScanCallback<'a> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'a;
@@ -108,6 +108,17 @@ pub trait Engine: Read + Send + Sync + 'static {
     /// Runs the job of a [`crate::BackgroundRead`], now or later.
     fn schedule_read(&self, job: ReadJob) {
         job.run();
+    }
+
+    /// Runs a step of a [`crate::BackgroundLoad`], now or later.
+    fn schedule_load(&self, job: ReadJob) {
+        self.schedule_read(job);
+    }
+
+    /// Begins a table for a load of keys with the same first byte as `key`. Returns `None` if the engine
+    /// takes only batches.
+    fn create_table(&self, _key: &[u8]) -> Result<Option<Box<dyn NewTable>>, StorageError> {
+        Ok(None)
     }
 
     /// Empties the engine's cache, so that later reads verify the checksums of the files again.

@@ -19,12 +19,13 @@
 //!   memory may contain data that is not on disk. Only a write that fails with
 //!   [`StorageError::DiskFull`] is guaranteed to have had no effect.
 //! * Reading a corrupt record returns an error. The key is never reported as absent.
-//! * A [`View`] never changes.
+//! * A [`View`] never changes, except that it may show what a [`BackgroundLoad`] adds.
 //!
 //! `engine.rs` defines the contract, `value_log/` stores large values, `journal/` makes writes
 //! durable, and `memory/` injects faults. Every engine must pass
 //! `tests/integration/conformance.rs`.
 
+mod background_load;
 mod background_read;
 mod batch;
 mod bug_switch;
@@ -40,6 +41,7 @@ mod memory;
 mod rocks;
 mod value_log;
 
+pub use background_load::{BackgroundLoad, LoadOptions, Loader, NewTable};
 pub use background_read::{BackgroundRead, ReadJob};
 pub use batch::{Batch, Op};
 pub use bug_switch::BugSwitch;

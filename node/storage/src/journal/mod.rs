@@ -39,8 +39,8 @@ use bytes::Bytes;
 use parking_lot::{Condvar, Mutex, RwLock};
 
 use crate::{
-    Batch, BugSwitch, DamagedRecord, Durability, Engine, EngineStats, FileBackend, Read, ReadJob,
-    ScanCallback, StorageError, ValueLocator, View,
+    Batch, BugSwitch, DamagedRecord, Durability, Engine, EngineStats, FileBackend, NewTable, Read,
+    ReadJob, ScanCallback, StorageError, ValueLocator, View,
 };
 use open_frame::OpenFrame;
 use retirement::Retirement;
@@ -274,6 +274,13 @@ impl Engine for JournalEngine {
 
     fn schedule_read(&self, job: ReadJob) {
         self.tables.schedule_read(job);
+    }
+
+    fn create_table(&self, key: &[u8]) -> Result<Option<Box<dyn NewTable>>, StorageError> {
+        // A table can take a sequence number, and the check of the tables' own log allows no gaps.
+        let tables = self.is_active().then(|| Arc::clone(&self.tables));
+        let table = tables.map(|tables| tables.create_unlogged_table(key));
+        table.transpose()
     }
 
     fn clear_cache(&self) {

@@ -1,9 +1,11 @@
 //! The engine below the journal, and the record in which it remembers how much of the journal it has.
 
+use std::sync::Arc;
+
 use bytes::{Buf, BufMut, Bytes};
 
 use super::corruption;
-use crate::{Batch, Engine, Op, StorageError};
+use crate::{Batch, Engine, NewTable, Op, StorageError};
 
 /// An engine that can leave logging to a journal.
 pub trait Tables: Engine {
@@ -17,6 +19,13 @@ pub trait Tables: Engine {
 
     /// Makes all inserted changes durable.
     fn flush(&self) -> Result<(), StorageError>;
+
+    /// Like [`Engine::create_table`]. Ingesting the table first makes the inserted changes to its range
+    /// durable, so that no replay repeats them.
+    fn create_unlogged_table(
+        self: Arc<Self>,
+        key: &[u8],
+    ) -> Result<Box<dyn NewTable>, StorageError>;
 }
 
 /// The key of [`Progress`], which is above all keys of the engine's caller.

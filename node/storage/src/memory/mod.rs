@@ -15,15 +15,19 @@
 //! shares the tree with the engine, so only the tree nodes that change later are copied.
 
 mod files;
+mod new_table;
 mod simulated_disk;
+
+use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use crate::{
-    Batch, Durability, Engine, EngineStats, Op, Read, ReadJob, ScanCallback, StorageError, Tables,
-    View,
+    Batch, Durability, Engine, EngineStats, NewTable, Op, Read, ReadJob, ScanCallback,
+    StorageError, Tables, View,
 };
+use new_table::MemoryTable;
 use simulated_disk::{DiskSnapshot, SimulatedDisk};
 
 pub use files::MemoryFiles;
@@ -215,5 +219,12 @@ impl Tables for MemoryEngine {
 
     fn flush(&self) -> Result<(), StorageError> {
         self.write_disk().write(&[], Durability::Synced)
+    }
+
+    fn create_unlogged_table(
+        self: Arc<Self>,
+        _key: &[u8],
+    ) -> Result<Box<dyn NewTable>, StorageError> {
+        Ok(Box::new(MemoryTable::new(self)))
     }
 }

@@ -10,12 +10,12 @@ use bytes::Bytes;
 use super::background_threads::{FailureLog, PeriodicThread, WaitForStop};
 use super::disk_files::DiskFiles;
 use super::free_space::FreeSpace;
-use super::read_threads::ReadThreads;
+use super::read_threads::{LOAD_THREADS, READ_THREADS, ReadThreads};
 use super::{RocksEngine, RocksOptions, disk_journal};
 use crate::value_log::{InjectedValueBugs, ValueLocator, ValueLogEngine, ValueLogOptions};
 use crate::{
-    Batch, DamagedRecord, Durability, Engine, EngineStats, PartialRecord, PartialScanCallback,
-    Read, ReadJob, ScanCallback, StorageError, View,
+    Batch, DamagedRecord, Durability, Engine, EngineStats, NewTable, PartialRecord,
+    PartialScanCallback, Read, ReadJob, ScanCallback, StorageError, View,
 };
 
 /// The minimum size of a value that is stored in the value log (separate files for large values). A
@@ -58,6 +58,7 @@ pub struct DiskEngine {
     _gc_thread: PeriodicThread,
     _journal_thread: PeriodicThread,
     read_threads: ReadThreads,
+    load_threads: ReadThreads,
     engine: Arc<ValueLogEngine>,
     files: Arc<DiskFiles>,
 }
@@ -105,7 +106,8 @@ impl DiskEngine {
                 run_gc(&collected, &is_low_on_space, wait_for_stop);
             })?,
             _journal_thread: journal_thread,
-            read_threads: ReadThreads::start()?,
+            read_threads: ReadThreads::start("store-read", READ_THREADS)?,
+            load_threads: ReadThreads::start("store-load", LOAD_THREADS)?,
             engine,
             files,
         })
@@ -168,6 +170,14 @@ impl Engine for DiskEngine {
 
     fn schedule_read(&self, job: ReadJob) {
         self.read_threads.schedule(job);
+    }
+
+    fn schedule_load(&self, job: ReadJob) {
+        self.load_threads.schedule(job);
+    }
+
+    fn create_table(&self, key: &[u8]) -> Result<Option<Box<dyn NewTable>>, StorageError> {
+        self.engine.create_table(key)
     }
 
     fn clear_cache(&self) {

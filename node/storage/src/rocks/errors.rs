@@ -36,6 +36,10 @@ fn is_unreadable_sector(text: &str) -> bool {
     is_read && text.contains("Input/output error")
 }
 
+pub(super) fn is_out_of_space(error: &rocksdb::Error) -> bool {
+    error.kind() == ErrorKind::IOError && error.as_ref().contains("No space left on device")
+}
+
 /// Like [`from_rocksdb`], for an error while opening `path`. Reports a directory that is already
 /// locked as `StorageError::Locked`.
 pub(super) fn from_open_error(path: &Path, error: &rocksdb::Error) -> StorageError {

@@ -22,6 +22,7 @@ mod disk_files;
 mod disk_journal;
 mod errors;
 mod free_space;
+mod new_table;
 mod options;
 mod read_threads;
 mod reclaim_space;
@@ -43,7 +44,8 @@ use rocksdb::properties::{
 };
 use rocksdb::statistics::Ticker;
 use rocksdb::{
-    Cache, ColumnFamily, DBWithThreadMode, ReadOptions, SingleThreaded, WriteBatch, WriteOptions,
+    Cache, ColumnFamily, DBWithThreadMode, FlushOptions, ReadOptions, SingleThreaded, WriteBatch,
+    WriteOptions,
 };
 
 use crate::{
@@ -95,6 +97,8 @@ struct SharedDb {
     space: SpaceBudget,
     deleted_ranges: DeletedRanges,
     slow_ranges: SlowRanges,
+    /// The number of tables that loads have begun.
+    loaded_tables: AtomicU64,
     point_read: ReadOptions,
     synced_write: WriteOptions,
     buffered_write: WriteOptions,
@@ -117,6 +121,7 @@ impl RocksEngine {
         let cache = Cache::new_lru_cache(cache_bytes);
         let (db, db_options, lock) = recovery::open(path, options, &cache)?;
         free_space::remove_old_hard_links(path);
+        new_table::remove_unfinished(path)?;
         let mut point_read = ReadOptions::default();
         point_read.set_verify_checksums(true);
         let mut synced = WriteOptions::default();
@@ -136,6 +141,7 @@ impl RocksEngine {
             space: SpaceBudget::new(path, options.reserve_bytes, free_space::AMPLIFICATION),
             deleted_ranges: DeletedRanges::default(),
             slow_ranges: SlowRanges::default(),
+            loaded_tables: AtomicU64::new(0),
             point_read,
             synced_write: synced,
             buffered_write: WriteOptions::default(),
@@ -254,6 +260,14 @@ impl SharedDb {
         let writes = u64::try_from(writes).unwrap_or(0);
         self.synced_to.fetch_max(before + writes, Ordering::AcqRel);
         Ok(())
+    }
+
+    /// Writes the write buffers of both families to tables.
+    fn flush(&self) -> Result<(), StorageError> {
+        self.check_poison()?;
+        let [state, log] = ColumnFamilyId::ALL.map(|family| self.family_handle(family));
+        let families = [state?, log?];
+        self.poison_on_error(self.db.flush_cfs_opt(&families, &FlushOptions::default()))
     }
 
     /// Converts the result of a RocksDB write. A failure has an unknown outcome, so it poisons the

@@ -239,17 +239,20 @@ pub(super) const L0_FILES_BEHIND: u64 = 12;
 pub(super) const KIND_AND_SHARD_BYTES: usize = 7;
 const ACTOR_BYTES: usize = KIND_AND_SHARD_BYTES + 8;
 
-/// Returns options that start each memtable insertion at the position of the last key with the same
+/// Returns the setting that starts each memtable insertion at the position of the last key with the same
 /// `prefix_bytes`-byte prefix.
 ///
 /// Batches are sorted, so that position is close. A search from the top of the skip list visits
 /// about a dozen uncached records, and would take a fifth of the writing thread's time. Keys that
 /// are shorter than the prefix are still searched from the top.
-fn with_insert_hint(prefix_bytes: usize) -> Options {
-    with_option(&format!(
-        "memtable_insert_with_hint_prefix_extractor=rocksdb.FixedPrefix.{prefix_bytes}"
-    ))
+fn insert_hint(prefix_bytes: usize) -> String {
+    format!("memtable_insert_with_hint_prefix_extractor=rocksdb.FixedPrefix.{prefix_bytes}")
 }
+
+/// Ends the files of a compaction between record kinds. The keys of a new keyspace are the last of their
+/// kind, so no file spans them, and loaded tables go straight to the last level.
+const FILES_BY_KIND: &str =
+    "sst_partitioner_factory={id=SstPartitionerFixedPrefixFactory;length=1}";
 
 /// Returns the default options with one setting applied from its string form. Used for settings
 /// that the Rust binding does not expose.
@@ -266,16 +269,9 @@ fn with_option(option: &str) -> Options {
 /// Returns the options of the `state` column family, whose records are long-lived and read at
 /// random. It uses bloom filters, compression, and blocks of a few records.
 fn state_family_options(options: &RocksOptions, cache: &Cache) -> Options {
-    let mut table = table_options(cache);
-    table.set_bloom_filter(10.0, false);
-    table.set_block_size(8 << 10);
-    // A cache miss then reads 4 KiB of an index or a filter, instead of the hundreds of kB of a whole file's.
-    table.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
-    table.set_partition_filters(true);
-    table.set_pin_top_level_index_and_filter(true);
-
-    let mut family = with_insert_hint(KIND_AND_SHARD_BYTES);
-    family.set_block_based_table_factory(&table);
+    let hint = insert_hint(KIND_AND_SHARD_BYTES);
+    let mut family = with_option(&format!("{hint};{FILES_BY_KIND}"));
+    family.set_block_based_table_factory(&cached_tables(ColumnFamilyId::State, cache));
     family.set_write_buffer_size(to_usize(options.write_buffer_bytes));
     family.set_max_write_buffer_number(WRITE_BUFFERS);
     // Most looked-up keys are not in the memtable. The bloom filter lets those lookups avoid the
@@ -295,10 +291,8 @@ fn state_family_options(options: &RocksOptions, cache: &Cache) -> Options {
 /// Returns the options of the `log` column family, whose records are written once, read in order
 /// and soon deleted.
 fn log_family_options(options: &RocksOptions, cache: &Cache) -> Options {
-    let mut table = table_options(cache);
-    table.set_block_size(32 << 10);
-    let mut family = with_insert_hint(ACTOR_BYTES);
-    family.set_block_based_table_factory(&table);
+    let mut family = with_option(&insert_hint(ACTOR_BYTES));
+    family.set_block_based_table_factory(&cached_tables(ColumnFamilyId::Log, cache));
     family.set_write_buffer_size(to_usize(options.write_buffer_bytes));
     family.set_max_write_buffer_number(WRITE_BUFFERS);
     family.set_level_zero_file_num_compaction_trigger(L0_COMPACTION_TRIGGER);
@@ -317,8 +311,35 @@ fn limit_compactions(family: &mut Options, options: &RocksOptions) {
     family.set_target_file_size_base(compaction_bytes / TABLES_PER_COMPACTION);
 }
 
-fn table_options(cache: &Cache) -> BlockBasedOptions {
+/// Returns the options with which a load writes a table like those of the family's last level.
+pub(super) fn loaded_table_options(family: ColumnFamilyId) -> Options {
+    let mut options = Options::default();
+    options.set_block_based_table_factory(&table_format(family));
+    options.set_compression_type(match family {
+        ColumnFamilyId::State => DBCompressionType::Lz4,
+        ColumnFamilyId::Log => DBCompressionType::None,
+    });
+    options
+}
+
+fn table_format(family: ColumnFamilyId) -> BlockBasedOptions {
     let mut table = BlockBasedOptions::default();
+    if family == ColumnFamilyId::Log {
+        table.set_block_size(32 << 10);
+        return table;
+    }
+
+    table.set_bloom_filter(10.0, false);
+    table.set_block_size(8 << 10);
+    // A cache miss then reads 4 KiB of an index or a filter, instead of the hundreds of kB of a whole file's.
+    table.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
+    table.set_partition_filters(true);
+    table.set_pin_top_level_index_and_filter(true);
+    table
+}
+
+fn cached_tables(family: ColumnFamilyId, cache: &Cache) -> BlockBasedOptions {
+    let mut table = table_format(family);
     table.set_block_cache(cache);
     // Filters and indexes count against the block cache, so its size bounds all memory that reads
     // use.

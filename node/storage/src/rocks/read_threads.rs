@@ -1,4 +1,4 @@
-//! The threads that run background reads. Callers bound the queue, because they hold the results.
+//! The threads that run background reads or loads. Callers bound the queue, because they hold the results.
 
 use std::sync::Arc;
 use std::sync::mpsc::{SendError, Sender, channel};
@@ -10,7 +10,10 @@ use super::background_threads;
 use crate::{ReadJob, StorageError};
 
 /// The number of concurrent reads. It hides a disk's latency, and leaves most of its queue to clients.
-const THREADS: usize = 4;
+pub(super) const READ_THREADS: usize = 4;
+
+/// The number of concurrent steps of loads. One can compute while the other waits for the disk.
+pub(super) const LOAD_THREADS: usize = 2;
 
 /// A handle to the threads. Dropping it waits for the queued reads, whose views keep the store open.
 pub(super) struct ReadThreads {
@@ -19,18 +22,18 @@ pub(super) struct ReadThreads {
 }
 
 impl ReadThreads {
-    pub(super) fn start() -> Result<Self, StorageError> {
+    pub(super) fn start(name: &str, count: usize) -> Result<Self, StorageError> {
         let (queue, jobs) = channel::<ReadJob>();
         let jobs = Arc::new(Mutex::new(jobs));
 
         let spawn = |_| {
             let jobs = Arc::clone(&jobs);
             let next_job = move || jobs.lock().recv().ok();
-            background_threads::spawn("store-read", move || {
+            background_threads::spawn(name, move || {
                 std::iter::from_fn(next_job).for_each(ReadJob::run);
             })
         };
-        let threads = (0..THREADS).map(spawn).collect::<Result<_, _>>()?;
+        let threads = (0..count).map(spawn).collect::<Result<_, _>>()?;
         Ok(Self { queue, threads })
     }
 

@@ -1,10 +1,10 @@
 //! RocksDB as the tables below a journal: writes bypass its WAL, and become durable with a flush.
 
-use rocksdb::FlushOptions;
+use std::sync::Arc;
 
 use super::RocksEngine;
-use super::column_family::ColumnFamilyId;
-use crate::{Batch, Op, StorageError, Tables};
+use super::new_table::SstTable;
+use crate::{Batch, NewTable, Op, StorageError, Tables};
 
 impl Tables for RocksEngine {
     fn admit(&self, batch: &Batch, padding_bytes: u64) -> Result<(), StorageError> {
@@ -22,10 +22,13 @@ impl Tables for RocksEngine {
     }
 
     fn flush(&self) -> Result<(), StorageError> {
-        let inner = &self.inner;
-        inner.check_poison()?;
-        let [state, log] = ColumnFamilyId::ALL.map(|family| inner.family_handle(family));
-        let families = [state?, log?];
-        inner.poison_on_error(inner.db.flush_cfs_opt(&families, &FlushOptions::default()))
+        self.inner.flush()
+    }
+
+    fn create_unlogged_table(
+        self: Arc<Self>,
+        key: &[u8],
+    ) -> Result<Box<dyn NewTable>, StorageError> {
+        Ok(Box::new(SstTable::create(&self.inner, key)?))
     }
 }

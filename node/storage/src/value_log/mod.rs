@@ -29,6 +29,7 @@ mod back_references;
 mod damage_list;
 mod dedup_cache;
 mod gc;
+mod inline_table;
 mod partial_record;
 mod pointer;
 mod pointer_resolver;
@@ -46,12 +47,13 @@ use bytes::Bytes;
 
 use crate::BugSwitch;
 use crate::{
-    Batch, Durability, Engine, EngineStats, FileBackend, PartialScanCallback, Read, ReadJob,
-    ScanCallback, StorageError, View,
+    Batch, Durability, Engine, EngineStats, FileBackend, NewTable, PartialScanCallback, Read,
+    ReadJob, ScanCallback, StorageError, View,
 };
 use back_references::BackReferenceWriter;
 use damage_list::DamageList;
 use gc::GcEstimates;
+use inline_table::InlineTable;
 use pointer_resolver::{PointerResolver, ResolvedRecord};
 use relocation_tracker::RelocationTracker;
 use value_files::{PinnedFiles, ValueFiles};
@@ -394,6 +396,12 @@ impl Engine for ValueLogEngine {
 
     fn schedule_read(&self, job: ReadJob) {
         self.records.schedule_read(job);
+    }
+
+    fn create_table(&self, key: &[u8]) -> Result<Option<Box<dyn NewTable>>, StorageError> {
+        self.check_failed()?;
+        let table = self.records.create_table(key)?;
+        Ok(table.map(|table| Box::new(InlineTable::new(table, self.options)) as _))
     }
 
     fn clear_cache(&self) {

@@ -13,6 +13,7 @@ mod conformance;
 mod journal_crashes;
 mod journal_faults;
 mod journal_fixture;
+mod loads;
 mod memory_faults;
 mod rocks_crashes;
 mod rocks_recovery;
