@@ -87,6 +87,20 @@ pub enum InjectedBug {
     EraseBeforeSnapshot,
     /// A comparison of key hashes in anti-entropy omits its last difference.
     OmitLastDifference,
+    /// A load adds a table before the batches that precede it are durable.
+    LoadBeforeSync,
+    /// A replica completes a Raft snapshot before its last table is ingested.
+    OpenBeforeLoadFinishes,
+    /// A new anti-entropy round keeps the pages that an earlier round has staged.
+    ResumeCopyFromOtherView,
+    /// A repeated load takes the keys of its first attempt for existing ones, and does not count them.
+    LoadSkipsTotals,
+    /// A Raft snapshot includes the keys of a load that its state has not installed.
+    SnapshotIncludesLoad,
+    /// The initial copy of a split sends a child all plain keys of its parent.
+    CopyKeepsForeignKeys,
+    /// A split sends the op id of a transaction to only one child.
+    OpIdFilterDropsTransactions,
     /// A Raft group is bootstrapped again as soon as one of its replicas is empty.
     FoundAnewEarly,
     /// Replicas are reported as complete as soon as they are assigned to a node.
@@ -252,6 +266,13 @@ impl InjectedBug {
             Self::UnfilledReplicaServes => &mut bugs.unfilled_replica_serves,
             Self::EraseBeforeSnapshot => &mut bugs.erase_before_snapshot,
             Self::OmitLastDifference => &mut bugs.omit_last_difference,
+            Self::LoadBeforeSync => &mut bugs.load_before_sync,
+            Self::OpenBeforeLoadFinishes => &mut bugs.open_before_load_finishes,
+            Self::ResumeCopyFromOtherView => &mut bugs.resume_copy_from_other_view,
+            Self::LoadSkipsTotals => &mut bugs.load_skips_totals,
+            Self::SnapshotIncludesLoad => &mut bugs.snapshot_includes_load,
+            Self::CopyKeepsForeignKeys => &mut bugs.copy_keeps_foreign_keys,
+            Self::OpIdFilterDropsTransactions => &mut bugs.op_id_filter_drops_transactions,
             Self::RebuildTwoAtOnce => &mut bugs.rebuild_two_at_once,
             Self::CheckAtWrongIndex => &mut bugs.check_at_wrong_index,
             Self::ParentMergesFromChild => &mut bugs.parent_merges_from_child,

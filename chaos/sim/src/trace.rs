@@ -230,6 +230,16 @@ fn summarize_replication(body: &ReplicationMessage) -> String {
         } => {
             format!("compare-differences {session} {}", differences.len())
         }
+        ReplicationMessage::AntiEntropyCopyKeys { session, .. } => format!("copy-keys {session}"),
+        ReplicationMessage::AntiEntropyCopied {
+            session,
+            plain,
+            others,
+        } => format!(
+            "copied-keys {session} {} {}",
+            plain.len(),
+            others.states.len()
+        ),
         ReplicationMessage::AntiEntropyFetchOpIds { session, .. } => {
             format!("compare-recall {session}")
         }
@@ -253,7 +263,7 @@ fn summarize_snapshot(body: &RaftSnapshotMessage) -> String {
             records,
             done,
             ..
-        } => format!("page {snapshot} records={} done={done}", records.len()),
+        } => format!("page {snapshot} bytes={} done={done}", records.len()),
         RaftSnapshotMessage::Lost { snapshot } => format!("lost {snapshot}"),
     }
 }

@@ -4,6 +4,8 @@ use meridian_causal::ZoneId;
 pub use meridian_storage::BugSwitch;
 use serde::{Deserialize, Serialize};
 
+use meridian_storage::LoadOptions;
+
 use crate::catalog::feature_level::VersionAnnouncement;
 use crate::catalog::replication_policy::Policy;
 use crate::ids::{GroupId, NodeId};
@@ -144,6 +146,25 @@ pub struct ConfigurableLimits {
     /// The size of a page of a Raft snapshot. Only the simulator changes it, so that its small shards
     /// need several pages.
     pub snapshot_page_bytes: usize,
+    /// The number of such pages that a bulk copy collects into one table.
+    pub table_pages: usize,
+}
+
+impl ConfigurableLimits {
+    /// Returns the size of the records in a table that a bulk copy builds.
+    pub(crate) const fn table_bytes(&self) -> usize {
+        self.snapshot_page_bytes * self.table_pages
+    }
+
+    /// Returns the options of the loads with which bulk copies are stored.
+    pub(crate) const fn load_options(&self, bugs: &InjectedBugs) -> LoadOptions {
+        LoadOptions {
+            batch_bytes: self.snapshot_page_bytes,
+            // The staged pages of one table can exceed it, and must not leave a small rest.
+            table_bytes: 2 * self.table_bytes(),
+            ingest_before_sync: bugs.load_before_sync,
+        }
+    }
 }
 
 impl Default for ConfigurableLimits {
@@ -162,6 +183,7 @@ impl Default for ConfigurableLimits {
             witness_log_bytes: 1 << 30,
             changed_keys_bytes: 32 << 20,
             snapshot_page_bytes: crate::limits::SNAPSHOT_PAGE_BYTES_MAX,
+            table_pages: crate::limits::TABLE_PAGES,
         }
     }
 }
@@ -323,6 +345,20 @@ pub struct InjectedBugs {
     pub erase_before_snapshot: BugSwitch,
     /// A comparison of key hashes omits its last difference.
     pub omit_last_difference: BugSwitch,
+    /// A load adds a table before the batches that precede it are durable.
+    pub load_before_sync: BugSwitch,
+    /// A replica completes a Raft snapshot before its last table is ingested.
+    pub open_before_load_finishes: BugSwitch,
+    /// A new anti-entropy round keeps the pages that an earlier round has staged.
+    pub resume_copy_from_other_view: BugSwitch,
+    /// A repeated load takes the keys of its first attempt for existing ones, and does not count them.
+    pub load_skips_totals: BugSwitch,
+    /// A Raft snapshot includes the keys of a load that its state has not installed.
+    pub snapshot_includes_load: BugSwitch,
+    /// The initial copy of a split sends a child all plain keys of its parent.
+    pub copy_keeps_foreign_keys: BugSwitch,
+    /// A split sends the op id of a transaction to only one child.
+    pub op_id_filter_drops_transactions: BugSwitch,
     /// A scrub compares replicas without waiting for the one that is behind.
     pub check_at_wrong_index: BugSwitch,
     /// A parent shard merges the writes that its children relay during a split.

@@ -66,8 +66,8 @@ pub struct Core {
     pub(crate) zone_reads: MultiZoneReads,
     /// The Raft snapshots that followers are fetching from this core.
     pub(crate) snapshots: SnapshotSenders,
-    /// The groups with an append that waits for a background read.
-    pub(crate) awaiting_entries: BTreeSet<GroupId>,
+    /// The groups that wait for a background read or load.
+    pub(crate) awaiting_background: BTreeSet<GroupId>,
     /// Schedules when Raft groups send their committed writes to other zones.
     pub(crate) send_batcher: SendBatcher,
     pub(crate) commit_notices: PendingCommitNotices,
@@ -144,7 +144,7 @@ impl Core {
             anti_entropy_share: WorkShare::default(),
             catch_up_bytes: 0,
             snapshots: SnapshotSenders::default(),
-            awaiting_entries: BTreeSet::new(),
+            awaiting_background: BTreeSet::new(),
             ranges_to_delete: Vec::new(),
             poisoned: false,
             mirrors: Mirrors::default(),
@@ -420,8 +420,8 @@ impl Core {
             self.groups.active.insert(id);
         }
         self.snapshots.record_request(group);
-        if group.awaits_spilled_entries() {
-            self.awaiting_entries.insert(id);
+        if group.awaits_background() {
+            self.awaiting_background.insert(id);
         }
         let change = group.detect_role_change(self.node.config.observe, &mut self.tracker);
         replica.respond_to_zone_waiters(&self.node, &mut self.tracker);
@@ -490,6 +490,9 @@ impl Core {
             &mut context,
         );
         self.cleanup_budget = context.cleanup_budget;
+        if replica.replication.is_reading_pages() {
+            self.awaiting_background.insert(id);
+        }
         if group.queued_ops() > 0 || !group.merges.is_empty() {
             self.groups.active.insert(id);
         }

@@ -309,6 +309,17 @@ pub const ANTI_ENTROPY_OP_IDS_MAX: usize = 32_768;
 /// Maximum bytes of records in one page of a Raft snapshot.
 pub const SNAPSHOT_PAGE_BYTES_MAX: usize = 1 << 20;
 
+/// The number of such pages that a bulk copy collects into one table. Smaller tables mean more files to keep
+/// open. Larger ones take more disk space while they are staged, and delay the next log entry for longer.
+pub const TABLE_PAGES: usize = 32;
+
+/// The number of pages that may wait in memory for a load, per replica. The load then always has work.
+pub const WAITING_PAGES_MAX: usize = 8;
+
+/// The size from which a record is not copied in a packed page. Its value would be written to the value log
+/// twice, with the page and on its own.
+pub const PLAIN_RECORD_BYTES_MAX: usize = 4 << 10;
+
 /// Maximum number of pages of one Raft snapshot in flight. This allows 80 MB/s at a round-trip time of
 /// 100 ms.
 pub const SNAPSHOT_WINDOW_PAGES: usize = 8;

@@ -69,8 +69,22 @@ marks! {
     SnapshotErasingEarly,
     /// A replica has all pages on disk, and some are left to install.
     SnapshotSealed,
+    /// A replica without a state loads pages of a Raft snapshot in the background.
+    SnapshotLoading,
     /// A replica has installed a Raft snapshot.
     SnapshotInstalled,
+    /// A replica stages a page of a bulk copy.
+    PageStaged,
+    /// A replica begins to load its staged pages.
+    PagesLoading,
+    /// A load finds the keys of an earlier attempt.
+    LoadRepeated,
+    /// A replica applies the entry that installs its staged pages.
+    PagesInstalled,
+    /// A new anti-entropy round discards the pages of the previous one.
+    StagedPagesDiscarded,
+    /// A mirror loads a page of its first copy in the background.
+    MirrorPageLoading,
     /// A witness skips the entries that it has missed.
     WitnessSkippedEntries,
     /// A replica applies a change of its group's members.

@@ -258,12 +258,13 @@ impl Core {
         }
     }
 
-    /// Sends the log entries and snapshot pages that have been read in the background.
+    /// Sends the log entries and pages that have been read in the background, and continues after loads.
     fn send_finished_reads(&mut self) {
-        for id in std::mem::take(&mut self.awaiting_entries) {
+        for id in std::mem::take(&mut self.awaiting_background) {
             if let Some(group) = self.groups.group_mut(id) {
-                group.send_spilled_entries();
+                group.poll_background(self.node.now);
                 self.after_raft(id);
+                self.with_replication(id, Replicator::send_copied_pages);
             }
         }
 
@@ -322,8 +323,9 @@ impl Core {
     /// Returns the time at which the server or simulator must call `turn` even if no input arrives,
     /// in monotonic nanoseconds.
     pub fn next_wakeup_ns(&self) -> Option<u64> {
-        let is_reading =
-            !self.awaiting_entries.is_empty() || self.snapshots.reading().next().is_some();
+        let is_reading = !self.awaiting_background.is_empty()
+            || self.snapshots.reading().next().is_some()
+            || self.mirrors.is_loading();
         let due = self
             .send_batcher
             .due_ns()

@@ -57,7 +57,7 @@ const ROWS: &[(&str, &str, &str)] = &[
     ),
     (
         "admin.v1.Backups",
-        "Changed BackupBegin BackupDone RestoreBegin RestoreWrite RestoreEnd",
+        "Changed BackupBegin BackupDone RestoreBegin RestoreWrite RestoreLoad RestoreEnd",
         OPERATORS,
     ),
     ("admin.v1.Diagnostics", "Diagnose", OPERATORS),

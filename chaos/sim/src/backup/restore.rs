@@ -13,7 +13,7 @@ use meridian_causal::{
     CausalContext, Content, GroupedVersion, Hlc, Incarnation, SiblingSet, Subkey, SubkeyKind,
     ZoneId,
 };
-use meridian_core::api::backup::{BackupRequest, RestoreBatch};
+use meridian_core::api::backup::{BackupRequest, RestoreBatch, RestorePage};
 use meridian_core::api::request::{
     ControlRequest, KeyspaceChange, KeyspaceCreate, Query, Read, ReadLevel, ReadResult, Request,
     Response, ScanFilter, ShardRequest,
@@ -34,6 +34,9 @@ const NAME: &str = "restored";
 /// requests.
 const BATCH_VERSIONS_MAX: usize = 100;
 
+/// Maximum number of versions in a page of a sorted stream.
+const PAGE_VERSIONS_MAX: usize = 4;
+
 /// The properties of a version that readers can observe: its content, its expiry time, and the zone
 /// and time of its write.
 pub type VisibleVersion = (Content, Option<u64>, ZoneId, Hlc);
@@ -45,6 +48,8 @@ struct RestoreStream {
     shard: ShardId,
     incarnation: Incarnation,
     effects: Vec<Effect>,
+    /// In a shard's sorted stream, which has the versions of all zones, the zone of each version.
+    sorted_zones: Vec<ZoneId>,
 }
 
 /// Identifies one request of a restore.
@@ -79,6 +84,8 @@ pub struct RestoreClient {
     /// The number of backed-up versions that each zone has received, by zone and index into
     /// `streams`.
     received: BTreeMap<(ZoneId, usize), u64>,
+    /// For sorted streams, how many of those are readable.
+    loaded: BTreeMap<(ZoneId, usize), u64>,
     is_finished: bool,
     /// The keys read back so far, by zone and shard.
     scans: BTreeMap<(ZoneId, ShardId), ScanProgress>,
@@ -141,12 +148,16 @@ fn versions_to_restore(key: &Bytes, set: &SiblingSet) -> Vec<(Bytes, VisibleVers
 
 /// Groups the versions of a backup into one stream per shard and originating zone. Each version
 /// becomes a replicated write that replaces nothing. A stream numbers its writes under an
-/// incarnation derived from its zone and `nonce`.
-fn split_into_streams(backup: &CompletedBackup, nonce: u64) -> Vec<RestoreStream> {
-    let mut streams: BTreeMap<(ShardId, ZoneId), Vec<Effect>> = BTreeMap::new();
+/// incarnation derived from its zone and `nonce`. With `sorts`, the keys that have one live version form
+/// one more stream per shard.
+fn split_into_streams(backup: &CompletedBackup, nonce: u64, sorts: bool) -> Vec<RestoreStream> {
+    let mut streams: BTreeMap<(ShardId, Option<ZoneId>), RestoreStream> = BTreeMap::new();
     for (shard, contents) in &backup.shards {
         for (key, set) in &contents.keys {
-            for (key, (content, expires_at_ms, zone, written_at)) in versions_to_restore(key, set) {
+            let versions = versions_to_restore(key, set);
+            let is_sorted = sorts
+                && matches!(&versions[..], [(name, (content, ..))] if name == key && content.is_live());
+            for (key, (content, expires_at_ms, zone, written_at)) in versions {
                 let effect = Effect {
                     key,
                     content,
@@ -156,39 +167,43 @@ fn split_into_streams(backup: &CompletedBackup, nonce: u64) -> Vec<RestoreStream
                     op_id: None,
                     transaction: None,
                 };
-                streams.entry((*shard, zone)).or_default().push(effect);
+                let stream = streams.entry((*shard, (!is_sorted).then_some(zone)));
+                let stream = stream.or_insert_with(|| RestoreStream {
+                    shard: *shard,
+                    incarnation: Incarnation::new(zone, nonce ^ u64::from(is_sorted)),
+                    effects: Vec::new(),
+                    sorted_zones: Vec::new(),
+                });
+                stream.effects.push(effect);
+                stream.sorted_zones.extend(is_sorted.then_some(zone));
             }
         }
     }
-    let streams = streams.into_iter();
-    let stream = |((shard, zone), effects)| RestoreStream {
-        shard,
-        incarnation: Incarnation::new(zone, nonce),
-        effects,
-    };
-    streams.map(stream).collect()
+    streams.into_values().collect()
 }
 
 impl RestoreClient {
     /// Creates a client that restores `backup` into a keyspace with the given replication and
     /// conflict policies.
     ///
-    /// The new keyspace has no record of op ids with a timestamp before `op_floor_ms`.
+    /// The new keyspace has no record of op ids with a timestamp before `op_floor_ms`. `sorts` selects sorted
+    /// streams for the keys that allow them.
     pub fn new(
         backup: &CompletedBackup,
         policy: Policy,
         conflicts: ConflictPolicy,
-        nonce: u64,
+        (nonce, sorts): (u64, bool),
         op_floor_ms: u64,
     ) -> Self {
         Self {
             policy: Policy { epoch: 0, ..policy },
             conflicts,
             shards: backup.shards.len().saturating_as::<u16>(),
-            streams: split_into_streams(backup, nonce),
+            streams: split_into_streams(backup, nonce, sorts),
             op_floor_ms,
             keyspace: None,
             received: BTreeMap::new(),
+            loaded: BTreeMap::new(),
             is_finished: false,
             scans: BTreeMap::new(),
         }
@@ -235,7 +250,10 @@ impl RestoreClient {
     fn has_stream(&self, zone: ZoneId, stream: usize) -> bool {
         let received = self.received_by(zone, stream);
         let sent = self.streams.get(stream);
-        sent.is_none_or(|sent| received >= sent.effects.len())
+        let loaded = self.loaded.get(&(zone, stream)).copied().unwrap_or(0);
+        sent.is_none_or(|sent| {
+            received >= sent.effects.len() && loaded >= sent.sorted_zones.len() as u64
+        })
     }
 
     fn received_by(&self, zone: ZoneId, stream: usize) -> usize {
@@ -280,7 +298,11 @@ impl RestoreClient {
                 ))
             }
             RestoreStep::Load(zone, stream) => {
-                let request = BackupRequest::RestoreWrite(Box::new(self.next_batch(zone, stream)?));
+                let request = if self.streams.get(stream)?.sorted_zones.is_empty() {
+                    BackupRequest::RestoreWrite(Box::new(self.next_batch(zone, stream)?))
+                } else {
+                    BackupRequest::RestoreLoad(Box::new(self.next_page(zone, stream)?))
+                };
                 Some((zone, Request::Shard(ShardRequest::Backup(request))))
             }
             RestoreStep::End => {
@@ -309,6 +331,20 @@ impl RestoreClient {
             first: received.saturating_as::<u64>().saturating_add(1),
             effects: next.cloned().collect(),
             op_floor_ms: self.op_floor_ms,
+        })
+    }
+
+    fn next_page(&self, zone: ZoneId, stream: usize) -> Option<RestorePage> {
+        let received = self.received_by(zone, stream);
+        let stream = self.streams.get(stream)?;
+        let zones = stream.sorted_zones.iter().copied();
+        let versions = zones.zip(stream.effects.iter().cloned()).skip(received);
+
+        let place = (self.keyspace?, stream.shard);
+        let page = RestorePage::new(place, stream.incarnation.nonce(), received as u64 + 1);
+        Some(RestorePage {
+            flush: received >= stream.effects.len(),
+            ..page.with_versions(versions.take(PAGE_VERSIONS_MAX))
         })
     }
 
@@ -343,6 +379,10 @@ impl RestoreClient {
             (RestoreStep::Begin, Response::KeyspaceCreated(id)) => self.keyspace = Some(id),
             (RestoreStep::Load(zone, stream), Response::Backup(received)) => {
                 self.received.insert((zone, stream), received.through);
+            }
+            (RestoreStep::Load(zone, stream), Response::RestoreLoaded(progress)) => {
+                self.received.insert((zone, stream), progress.received);
+                self.loaded.insert((zone, stream), progress.loaded);
             }
             (RestoreStep::End, Response::KeyspaceCreated(_)) => self.is_finished = true,
             (RestoreStep::Scan(zone, shard), Response::Read(result)) => {
@@ -425,8 +465,13 @@ mod tests {
             zones: vec![ZoneId(1), ZoneId(2)],
             ..Policy::default()
         };
-        let mut restore =
-            RestoreClient::new(&sample_backup(), policy, ConflictPolicy::Siblings, 3, 0);
+        let mut restore = RestoreClient::new(
+            &sample_backup(),
+            policy,
+            ConflictPolicy::Siblings,
+            (3, false),
+            0,
+        );
         assert_eq!(restore.ready_steps(), [RestoreStep::Begin]);
         let id = KeyspaceId(9);
         restore.on_response(RestoreStep::Begin, Response::KeyspaceCreated(id));

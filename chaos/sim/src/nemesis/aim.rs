@@ -77,6 +77,7 @@ impl Frequency {
             | Mark::SnapshotOffered
             | Mark::SnapshotErasing
             | Mark::SnapshotInstalled
+            | Mark::PageStaged
             | Mark::WipeDetected
             | Mark::StoreAdmitted
             | Mark::WipeRecorded

@@ -158,6 +158,7 @@ pub(super) fn draw_bounds(rng: &mut SmallRng) -> ConfigurableLimits {
     }
     if rng.chance(0.8) {
         bounds.snapshot_page_bytes = 256 << rng.between(0, 7);
+        bounds.table_pages = 1 + bounds.snapshot_page_bytes.ilog2() as usize % 3;
     }
     bounds
 }

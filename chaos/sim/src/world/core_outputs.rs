@@ -277,6 +277,7 @@ impl World {
                 self.stats.snapshots += 1;
                 self.observer.record_snapshot(node, *group, *index);
             }
+            OperatorNotice::CopyRestarted { .. } => {}
             // Expected in a retired zone: other zones attribute more writes to it than it ever
             // made.
             OperatorNotice::Damaged { .. } if self.is_in_lost_zone(node) => {}

@@ -252,6 +252,7 @@ fn set_keyspace_id(request: &mut Request, id: KeyspaceId) {
         | ShardRequest::LeaseEnd { keyspace, .. }
         | ShardRequest::Mirrors { keyspace, .. } => *keyspace = id,
         // A restore names the keyspace that it created, and a read of the transaction log its group.
-        ShardRequest::Backup(BackupRequest::RestoreWrite(_)) | ShardRequest::TransactionLog(_) => {}
+        ShardRequest::Backup(BackupRequest::RestoreWrite(_) | BackupRequest::RestoreLoad(_))
+        | ShardRequest::TransactionLog(_) => {}
     }
 }

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use meridian_causal::ZoneId;
 use meridian_core::api::request::Response;
 use meridian_core::catalog::conflict_policy::ConflictPolicy;
+use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_core::catalog::{Catalog, Keyspace};
 use meridian_core::error::Error;
 
@@ -55,11 +56,15 @@ impl World {
             .first()
             .map_or(0, |node| node.clock.now(now).wall_ms);
         let conflicts = self.conflict_policy_in(0, |catalog| catalog.keyspace_named(KEYSPACE_NAME));
+        // Some runs restore like an earlier `kv`, which has no sorted streams.
+        let catalog = self.catalog_of(self.first_node_in(0));
+        let sorts = catalog.is_some_and(|catalog| catalog.level >= FeatureLevel::BULK_PAGES)
+            && !backup.view.is_multiple_of(4);
         let client = RestoreClient::new(
             &backup,
             policy.unwrap_or_default(),
             conflicts,
-            backup.view,
+            (backup.view, sorts),
             floor_ms,
         );
         self.restore = Some(RestoreState {

@@ -246,6 +246,13 @@ impl Backups for MockNode {
         }))
     }
 
+    async fn restore_load(
+        &self,
+        _request: Request<admin::RestoreLoadRequest>,
+    ) -> Result<Response<admin::RestoreLoadResponse>, Status> {
+        Err(Status::unimplemented("RestoreLoad"))
+    }
+
     async fn restore_end(
         &self,
         request: Request<admin::RestoreEndRequest>,

@@ -1,9 +1,12 @@
 //! Requests and responses with which a backup reads shards and a restore writes them.
 
 use bytes::Bytes;
-use meridian_causal::{CollectionKind, Incarnation, SiblingSet, Subkey, SubkeyKind};
+use meridian_causal::{
+    CollectionKind, Dot, Incarnation, SiblingSet, Subkey, SubkeyKind, VersionVector, ZoneId,
+};
 use serde::{Deserialize, Serialize};
 
+use crate::api::packed_records::{PackedRecords, RecordPacker};
 use crate::api::write::Effect;
 use crate::catalog::feature_level::FeatureLevel;
 use crate::ids::{KeyspaceId, ShardId};
@@ -110,6 +113,70 @@ pub enum BackupRequest {
     },
     /// Writes versions to a keyspace that is being restored.
     RestoreWrite(Box<RestoreBatch>),
+    /// Like `RestoreWrite`, for keys with one live version, which are stored in bulk.
+    RestoreLoad(Box<RestorePage>),
+}
+
+/// A page of a shard's *sorted stream*: its restored keys that have one live version, in key order. They
+/// are numbered from 1 without gaps, and the number is the counter of the version's dot.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct RestorePage {
+    /// The keyspace.
+    pub keyspace: KeyspaceId,
+    /// The shard.
+    pub shard: ShardId,
+    /// The nonce of the incarnations in the stream's dots, which have the zones of the original writes.
+    pub nonce: u64,
+    /// The number of the first key.
+    pub first: u64,
+    /// The last dot of each incarnation in this page.
+    pub through: VersionVector,
+    /// The keys and their encoded sibling sets. Without any, the request only returns the progress.
+    pub records: PackedRecords,
+    /// Whether to make all stored pages readable, because no more follow.
+    pub flush: bool,
+}
+
+impl RestorePage {
+    /// Returns an empty page that begins with the number `first`.
+    pub fn new((keyspace, shard): (KeyspaceId, ShardId), nonce: u64, first: u64) -> Self {
+        Self {
+            keyspace,
+            shard,
+            nonce: Incarnation::new(ZoneId::GLOBAL, nonce).nonce(),
+            first,
+            through: VersionVector::new(),
+            records: PackedRecords::default(),
+            flush: false,
+        }
+    }
+
+    /// Fills the page with versions, each with the zone that wrote it.
+    #[must_use]
+    pub fn with_versions(mut self, versions: impl IntoIterator<Item = (ZoneId, Effect)>) -> Self {
+        let (mut packer, mut encoded) = (RecordPacker::default(), Vec::new());
+        for ((zone, version), counter) in versions.into_iter().zip(self.first..u64::MAX) {
+            let dot = Dot::new(Incarnation::new(zone, self.nonce), counter);
+            self.through.advance(dot.incarnation, counter);
+
+            let mut set = SiblingSet::new();
+            set.apply(version.to_sibling(dot), &version.replaced, &self.through);
+            encoded.clear();
+            set.encode(&mut encoded);
+            packer.push(&version.key, &encoded);
+        }
+        self.records = packer.finish();
+        self
+    }
+}
+
+/// The progress of a shard's sorted stream.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LoadProgress {
+    /// The number up to which the shard has stored the keys.
+    pub received: u64,
+    /// The number up to which they are readable.
+    pub loaded: u64,
 }
 
 /// A batch of versions for a shard that is being restored.
@@ -149,6 +216,7 @@ impl BackupRequest {
         let is_subkey = |effect: &Effect| Subkey::parse(&effect.key).is_some();
         let is_member = |effect: &Effect| matches!(Subkey::parse(&effect.key), Some(Subkey { kind: SubkeyKind::Field(name), .. }) if CollectionKind::of_field(name).is_some());
         match self {
+            Self::RestoreLoad(_) => FeatureLevel::BULK_PAGES,
             Self::RestoreWrite(batch) if batch.effects.iter().any(is_member) => {
                 FeatureLevel::LARGE_COLLECTIONS
             }
@@ -167,6 +235,7 @@ impl BackupRequest {
                 keyspace, shard, ..
             } => (*keyspace, *shard),
             Self::RestoreWrite(batch) => (batch.keyspace, batch.shard),
+            Self::RestoreLoad(page) => (page.keyspace, page.shard),
         }
     }
 }

@@ -15,6 +15,7 @@ use crate::api::peer_message::PeerMessage;
 use crate::api::read_levels::{ReadMetadata, ShardSession};
 use crate::api::request::{DriverRequest, Query, ReadLevel, ReadResult, Response};
 use crate::api::request_wait::RequestWait;
+use crate::api::restart_reason::RestartReason;
 use crate::api::store_validity::StoreValidity;
 use crate::catalog::Catalog;
 use crate::catalog::feature_level::{FeatureLevel, VersionAnnouncement};
@@ -386,6 +387,13 @@ pub enum OperatorNotice {
         group: GroupId,
         /// The log index of the snapshot.
         index: u64,
+    },
+    /// A replica begins an anti-entropy round or a Raft snapshot again.
+    CopyRestarted {
+        /// The group.
+        group: GroupId,
+        /// Why the previous attempt was not enough.
+        reason: RestartReason,
     },
     /// Stored or received bytes were invalid.
     Damaged {

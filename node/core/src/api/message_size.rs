@@ -44,7 +44,7 @@ pub fn estimate_size(message: &PeerMessage) -> usize {
         },
         PeerMessage::Replication { body, .. } => replication_size(body),
         PeerMessage::RaftSnapshot { group: _, body } => match body {
-            RaftSnapshotMessage::Page { records, .. } => pairs_size(records),
+            RaftSnapshotMessage::Page { records, .. } => records.len(),
             RaftSnapshotMessage::Fetch { after, .. } => after.len(),
             RaftSnapshotMessage::Lost { .. } => 0,
         },
@@ -76,6 +76,9 @@ fn replication_size(body: &ReplicationMessage) -> usize {
             .iter()
             .map(|range| range.from.len() + range.to.len() + pairs_size(&range.states) + OVERHEAD)
             .sum(),
+        ReplicationMessage::AntiEntropyCopied { plain, others, .. } => {
+            plain.len() + pairs_size(&others.states) + OVERHEAD
+        }
         ReplicationMessage::AntiEntropyOpIds { operations, .. } => pairs_size(operations),
         ReplicationMessage::CheckTombstones { tombstones, .. } => {
             tombstones.iter().map(|(key, _)| key.len() + OVERHEAD).sum()
@@ -85,6 +88,7 @@ fn replication_size(body: &ReplicationMessage) -> usize {
         | ReplicationMessage::AntiEntropyOpened { .. }
         | ReplicationMessage::AntiEntropyHashes { .. }
         | ReplicationMessage::AntiEntropyFetch { .. }
+        | ReplicationMessage::AntiEntropyCopyKeys { .. }
         | ReplicationMessage::AntiEntropyFetchOpIds { .. }
         | ReplicationMessage::AntiEntropyLost { .. } => OVERHEAD,
     }
@@ -110,6 +114,7 @@ fn shard_request_size(request: &ShardRequest) -> usize {
         ShardRequest::Backup(BackupRequest::RestoreWrite(restored)) => {
             restored.effects.iter().map(effect_size).sum::<usize>() + OVERHEAD
         }
+        ShardRequest::Backup(BackupRequest::RestoreLoad(page)) => page.records.len() + OVERHEAD,
         ShardRequest::Backup(_)
         | ShardRequest::Lag { .. }
         | ShardRequest::WriteCheck { .. }
@@ -207,6 +212,7 @@ fn response_size(response: &Response) -> usize {
         | Response::MirrorGeneration(_)
         | Response::Groups(_)
         | Response::Backup(_)
+        | Response::RestoreLoaded(_)
         | Response::Surveyed(_)
         | Response::ReplicaHealth(_) => OVERHEAD,
         Response::Internal(inner) => match &**inner {

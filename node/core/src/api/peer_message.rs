@@ -8,6 +8,7 @@ use raft::eraftpb;
 
 use crate::api::fast_path::FastPathMessage;
 use crate::api::message_relay::RelayedMessage;
+use crate::api::packed_records::PackedRecords;
 use crate::api::request::{Request, Response};
 use crate::api::write::Effect;
 use crate::error::Error;
@@ -194,6 +195,23 @@ pub enum ReplicationMessage {
         /// The first key that was not compared, if the response is full.
         next: Option<Bytes>,
     },
+    /// From a receiver that has no keys from `from` on: requests the next page of them. Requires feature
+    /// level `BULK_PAGES`.
+    AntiEntropyCopyKeys {
+        /// The id of the anti-entropy round.
+        session: u64,
+        /// The first key of the page.
+        from: Bytes,
+    },
+    /// From the sender: all of its keys in a range.
+    AntiEntropyCopied {
+        /// The id of the anti-entropy round.
+        session: u64,
+        /// The keys that have one small, live version, with their encoded sibling sets.
+        plain: PackedRecords,
+        /// The range, and its other keys.
+        others: RangeStates,
+    },
     /// From the receiver: requests the op id records in the sender's snapshot for the writes that
     /// the receiver is missing.
     ///
@@ -277,7 +295,9 @@ pub enum RaftSnapshotMessage {
         /// The `after` key of the request, which matches this page to it.
         after: Bytes,
         /// The storage keys and their values.
-        records: Vec<(Bytes, Bytes)>,
+        records: PackedRecords,
+        /// Whether the records are sent as one byte string. Requires feature level `BULK_PAGES`.
+        is_packed: bool,
         /// Whether this is the last page of the snapshot.
         done: bool,
     },

@@ -129,6 +129,7 @@ impl TrafficClassifier {
                     | ReplicationMessage::AntiEntropyRanges { .. }
                     | ReplicationMessage::AntiEntropyCompareKeys { .. }
                     | ReplicationMessage::AntiEntropyDifferences { .. }
+                    | ReplicationMessage::AntiEntropyCopied { .. }
                     | ReplicationMessage::AntiEntropyStates { .. }
                     | ReplicationMessage::AntiEntropyOpIds { .. }
             ),

@@ -69,6 +69,19 @@ pub struct Effect {
 }
 
 impl Effect {
+    /// Returns the sibling that this effect adds to its key if its id is `dot`.
+    pub(crate) fn to_sibling(&self, dot: meridian_causal::Dot) -> meridian_causal::Sibling {
+        meridian_causal::Sibling {
+            dot,
+            content: self.content.clone(),
+            written_at: self.written_at,
+            expires_at_ms: self.expires_at_ms,
+            op_id: self.op_id,
+            transaction: self.transaction,
+            ttl_change: None,
+        }
+    }
+
     /// Returns the record that replaces this write for a shard that does not store its key, after a
     /// split. It keeps the write's place in the sequence, and changes no key.
     pub(crate) fn placeholder(&self) -> Self {

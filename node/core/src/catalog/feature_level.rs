@@ -235,6 +235,9 @@ impl FeatureLevel {
     /// Nodes log their writes in a journal. Same level as `TTL_CHANGES`.
     pub const JOURNAL: Self = Self::TTL_CHANGES;
 
+    /// Initial copies and restores travel in packed pages, and are stored as tables. Same level as `TTL_CHANGES`.
+    pub const BULK_PAGES: Self = Self::TTL_CHANGES;
+
     /// The newest level that this release supports.
     pub const NEWEST: Self = Self::TTL_CHANGES;
 

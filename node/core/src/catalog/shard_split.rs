@@ -21,6 +21,8 @@ pub enum KeyFilter {
         sharding: Sharding,
         /// The injected bug `split-fields-by-name`.
         ignores_subkeys: bool,
+        /// The injected bug `op-id-filter-drops-transactions`.
+        ignores_transactions: bool,
     },
 }
 
@@ -33,6 +35,7 @@ impl KeyFilter {
                 shard,
                 sharding,
                 ignores_subkeys,
+                ..
             } => {
                 let key = if ignores_subkeys {
                     name
@@ -40,6 +43,23 @@ impl KeyFilter {
                     parent_key(name)
                 };
                 sharding.shard_of(key) == shard
+            }
+        }
+    }
+
+    /// Returns whether a retry of the operation whose record has `key_hash` can reach the peer. The record
+    /// of a transaction does not identify its keys.
+    pub fn accepts_op_id(self, key_hash: u64, is_transaction: bool) -> bool {
+        match self {
+            Self::All => true,
+            Self::Child {
+                shard,
+                sharding,
+                ignores_transactions,
+                ..
+            } => {
+                (is_transaction && !ignores_transactions)
+                    || sharding.may_store_hash(shard, key_hash)
             }
         }
     }

@@ -29,6 +29,7 @@ use crate::shard;
 use crate::shard::records::key_reader::LogicalKeyReader;
 use crate::shard::records::versions;
 use crate::store::keys::{RecordKind, VersionKey};
+use crate::store::record::RecordHeader;
 use crate::store::write_workspace::WriteWorkspace;
 
 /// The decoded content of a log entry.
@@ -46,7 +47,9 @@ impl Group {
     /// state is the state that the next entry follows. A replica may be the leader even while this
     /// is false.
     pub(super) fn can_apply(&self) -> bool {
-        !self.needs_snapshot() && !self.download.is_last_page_written()
+        !self.needs_snapshot()
+            && !self.download.is_last_page_written()
+            && !self.page_install.is_waiting()
     }
 
     /// Applies entries in log order, up to the last one that Raft has released as committed.
@@ -58,6 +61,7 @@ impl Group {
         if !self.can_apply() {
             return Ok(());
         }
+        let first = self.machine.applied().saturating_add(1);
         while self.machine.applied() < self.apply_to {
             let index = self.machine.applied().saturating_add(1);
             let Some(content) = self.read_entry(index)? else {
@@ -65,6 +69,16 @@ impl Group {
                 // up to date.
                 break;
             };
+            if let EntryContent::Data(Command { hlc, ops, .. }) = &content
+                && ops[..] == [Op::InstallPages]
+                && !self.prepare_install(
+                    RecordHeader { index, hlc: *hlc },
+                    index == first,
+                    context,
+                )?
+            {
+                break;
+            }
             if context.observe {
                 context.work.begin_entry();
             }
@@ -219,7 +233,13 @@ impl Group {
             let ended = applied.expired_op_ids.iter().copied();
             let ended = ended.map(|op_id| Observation::VersionExpired { op_id });
             context.out.observations.extend(ended);
-            observe_stored(self.id, index, context.work, context.out)?;
+            observe_stored(
+                self.id,
+                index,
+                &applied.loaded_keys,
+                context.work,
+                context.out,
+            )?;
             observe_expiry_checks(self.id, &command, &applied, context)?;
             mark_steps(&command);
             observe_commits(self.id, &applied, context.out);
@@ -296,10 +316,11 @@ fn summarize(
 fn observe_stored(
     group: GroupId,
     index: u64,
+    loaded_keys: &[Bytes],
     work: &WriteWorkspace<'_>,
     out: &mut Outputs,
 ) -> Result<(), Error> {
-    for stored_key in work.entry_keys() {
+    for stored_key in loaded_keys.iter().cloned().chain(work.entry_keys()) {
         if stored_key.first() != Some(&RecordKind::Version.number()) {
             continue;
         }
@@ -417,6 +438,7 @@ fn mark_steps(command: &Command) {
             Op::Resolve(_) => Mark::TxnResolved,
             Op::ForgetDecisions { .. } => Mark::TxnDecisionDeleted,
             Op::AntiEntropyBegin { .. } => Mark::AntiEntropyBegan,
+            Op::StagePage(_) => Mark::PageStaged,
             Op::AntiEntropyEnd { .. } => Mark::AntiEntropyEnded,
             Op::DropTombstones { .. } => Mark::TombstonesDropped,
             Op::RemoveStrandedTombstones { .. } => Mark::StrandedTombstonesRemoved,

@@ -136,6 +136,7 @@ impl Group {
             context.out.changed.push(self.id);
         }
         if self.machine.applied() != applied_before {
+            self.download.restart_reason = None;
             self.raft.mut_store().raise_commit(self.machine.applied());
             self.compact_log(context.bounds, context.work);
             self.save_machine(context.work);
@@ -179,6 +180,7 @@ impl Group {
                 turn.rejected.push(command.waiter);
             }
         }
+        self.must_log |= self.queue.contains(&Op::InstallPages);
         let mut ops = std::mem::take(&mut self.queue).into_iter().peekable();
         let mut accepted = true;
         while ops.peek().is_some() {
@@ -186,7 +188,8 @@ impl Group {
             let mut bytes = 0_usize;
             while let Some(op) = ops.next_if(|op| {
                 let fits = bytes.saturating_add(op.encoded_bytes()) <= ENTRY_BYTES_MAX;
-                entry.is_empty() || (entry.len() < ENTRY_OPS_MAX && fits)
+                let is_alone = [Some(op), entry.first()].contains(&Some(&Op::InstallPages));
+                entry.is_empty() || (entry.len() < ENTRY_OPS_MAX && fits && !is_alone)
             }) {
                 bytes = bytes.saturating_add(op.encoded_bytes());
                 entry.push(op);
@@ -248,6 +251,9 @@ impl Group {
         let bytes = entry.len();
         match self.raft.propose(Vec::new(), entry) {
             Ok(()) => {
+                if command.ops == [Op::InstallPages] {
+                    self.proposed_install = (self.term(), self.raft.raft.raft_log.last_index());
+                }
                 let (fast_path, view) = self.split_fast_path();
                 fast_path.record_proposed_writes(view, &command.ops);
                 self.proposal_cache.add(
@@ -433,6 +439,7 @@ impl Group {
     pub(crate) fn has_entry_to_apply(&self) -> bool {
         let next = self.machine.applied().saturating_add(1);
         !self.needs_snapshot()
+            && !self.page_install.is_waiting()
             && self.machine.applied() < self.apply_to
             && self.log().entry(next).is_some()
     }
@@ -448,6 +455,8 @@ fn op_waiter(op: &Op) -> Option<ProposalWaiter> {
         | Op::AntiEntropyJoin { .. }
         | Op::AntiEntropyJoinAt(_)
         | Op::AntiEntropyCopy(_)
+        | Op::StagePage(_)
+        | Op::InstallPages
         | Op::AntiEntropyEnd { .. }
         | Op::AntiEntropyOpIds { .. }
         | Op::TrimOutbox { .. }

@@ -36,6 +36,7 @@
 //! * `fast_path`: follower commit, quorum reads and read leases in those groups.
 //! * `witness`: groups with two data zones and a witness.
 //! * `recovery`: damaged, lost and rolled-back stores, and lost quorums.
+//! * `page_install`: loads the keys of a bulk copy before the entry that installs them.
 //! * `fill`: replicas that lack the data of an alter or a restore.
 //! * `single_replica` and `quiescence`: optimizations for groups with one replica.
 //! * `catalog_settings`: copies settings from the catalog into the log.
@@ -56,6 +57,7 @@ pub(crate) mod log;
 pub(crate) mod log_records;
 mod log_retention;
 mod multi_zone;
+mod page_install;
 mod proposals;
 mod quiescence;
 pub(crate) mod raft_snapshot;
@@ -86,6 +88,7 @@ use log::GroupLog;
 use log_retention::LogRetention;
 use meridian_causal::Hlc;
 use multi_zone::state::MultiZoneState;
+use page_install::PageInstall;
 use proposals::cache::ProposalCache;
 use proposals::merge_queue::MergeQueue;
 use raft::eraftpb::{ConfState, Message, MessageType};
@@ -128,6 +131,7 @@ pub(crate) use state_machine::StateMachine;
 const UNCOMMITTED_BYTES_MAX: u64 = 64 << 20;
 
 /// This node's replica of a Raft group.
+#[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
 pub(crate) struct Group {
     pub(crate) id: GroupId,
     pub(crate) replica: ReplicaId,
@@ -171,6 +175,11 @@ pub(crate) struct Group {
     /// written.
     outcomes: Vec<AppliedOpOutcome>,
     pub(crate) download: SnapshotDownload,
+    page_install: PageInstall,
+    /// The term and index of the last `InstallPages` entry that this replica has proposed.
+    proposed_install: (u64, u64),
+    /// Whether the entries of the current turn must be stored, even by a group's only member.
+    must_log: bool,
     /// This shard's parts of prepared transactions that the current storage batch commits or
     /// aborts.
     resolved: Vec<ResolvedTxnPart>,
@@ -296,6 +305,9 @@ impl Group {
             ready: None,
             outcomes: Vec::new(),
             download: SnapshotDownload::default(),
+            page_install: PageInstall::Idle,
+            proposed_install: (0, 0),
+            must_log: false,
             resolved: Vec::new(),
             multi_zone: None,
             witness: WitnessState::default(),
@@ -466,6 +478,11 @@ impl Group {
     /// Passes a Raft message from another replica to raft-rs.
     pub(crate) fn receive(&mut self, mut message: Message, rng: &mut StdRng) {
         self.activity.record_message(ReplicaId(message.from));
+        if !message.entries.is_empty() && self.is_install_behind() {
+            // The leader treats this like a lost message.
+            return;
+        }
+
         let last = self.raft.raft.raft_log.last_index();
         if message.get_msg_type() == MessageType::MsgHeartbeat && message.commit > last {
             // The leader expects entries that this log no longer has, so the store is an old copy.

@@ -13,6 +13,7 @@
 //! The fast path is not used for:
 //! * the catalog, which the core and the server adopt while it is applied;
 //! * membership changes;
+//! * a turn that proposes to install staged pages (`page_install`);
 //! * a group with a learner, which needs the log.
 //!
 //! The command of such an *unlogged* entry is never encoded. It is passed directly from the
@@ -43,7 +44,7 @@ impl Group {
         let Some(first) = entries.first() else {
             return false;
         };
-        let can_apply = self.can_apply();
+        let can_apply = self.can_apply() && !self.must_log;
         let is_next = self.machine.applied().saturating_add(1) == first.index
             && self.log().last_entry_index().saturating_add(1) == first.index;
         let is_normal = |entry: &Entry| entry.get_entry_type() == EntryType::EntryNormal;
@@ -56,7 +57,7 @@ impl Group {
     pub(super) fn can_propose_unlogged(&self) -> bool {
         let last = self.log().last_entry_index();
         let unlogged = self.unlogged_commands.len().saturating_as::<u64>();
-        let can_apply = self.can_apply();
+        let can_apply = self.can_apply() && !self.must_log;
         can_apply
             && self.is_only_member()
             && self.machine.applied() == last
@@ -94,6 +95,7 @@ impl Group {
                 self.unlogged_commands.is_empty(),
                 "internal error: a Raft entry must be written to the log, but its contents were never serialized"
             );
+            self.must_log = false;
             self.raft.mut_store().append(entries, work);
             return;
         }

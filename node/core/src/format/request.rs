@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::keyspace_change::{ChangeLayout, ConflictPolicyRequest, WireWanChange};
 use super::layout::encode_as;
-use crate::api::backup::{BackupRequest, LogPosition, RestoreBatch};
+use crate::api::backup::{BackupRequest, LogPosition, RestoreBatch, RestorePage};
 use crate::api::internal_requests::InternalRequest;
 use crate::api::lease::{LeaseAcquire, LeaseRef};
 use crate::api::mirror::MirrorRequest;
@@ -131,6 +131,7 @@ pub(crate) enum WireBackupRequest<'a> {
         keyspace: KeyspaceId,
         abort: bool,
     },
+    RestoreLoad(Cow<'a, RestorePage>),
 }
 
 impl<'a> From<&'a Request> for WireRequest<'a> {
@@ -196,6 +197,7 @@ fn encode_backup_request(request: &BackupRequest) -> WireBackupRequest<'_> {
             cut_ms,
         },
         BackupRequest::RestoreWrite(batch) => WireBackupRequest::RestoreWrite(Cow::Borrowed(batch)),
+        BackupRequest::RestoreLoad(page) => WireBackupRequest::RestoreLoad(Cow::Borrowed(page)),
     }
 }
 
@@ -363,6 +365,9 @@ fn decode_backup_request(request: WireBackupRequest<'_>) -> Request {
         WireBackupRequest::RestoreBegin(create) => KeyspaceChange::restore(*create).into(),
         WireBackupRequest::RestoreWrite(batch) => {
             to_shard(BackupRequest::RestoreWrite(Box::new(batch.into_owned())))
+        }
+        WireBackupRequest::RestoreLoad(page) => {
+            to_shard(BackupRequest::RestoreLoad(Box::new(page.into_owned())))
         }
         WireBackupRequest::RestoreEnd { keyspace, abort } => {
             ControlRequest::RestoreEnd { keyspace, abort }.into()

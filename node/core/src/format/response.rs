@@ -6,7 +6,7 @@ use meridian_causal::{CausalContext, Dot, MemberResult, OpId, ZoneId};
 use serde::{Deserialize, Serialize};
 
 use super::layout::encode_as;
-use crate::api::backup::RestoreProgress;
+use crate::api::backup::{LoadProgress, RestoreProgress};
 use crate::api::internal_requests::InternalResponse;
 use crate::api::lease::LeaseGrant;
 use crate::api::mirror::{MirrorReadInfo, MirrorStatus};
@@ -53,6 +53,7 @@ pub(crate) enum WireResponse<'a> {
     Writable,
     ZonesHolding(Cow<'a, [ZoneId]>),
     TransactionLog(Cow<'a, LogPage>),
+    RestoreLoaded(LoadProgress),
 }
 
 /// A [`Receipt`] without its number and its results, which have variants of their own.
@@ -133,6 +134,7 @@ impl<'a> From<&'a Response> for WireResponse<'a> {
             Response::ZoneAdded(zone) => Self::ZoneAdded(*zone),
             Response::ReplicaHealth(health) => Self::ReplicaHealth(Cow::Borrowed(health)),
             Response::Backup(progress) => Self::Backup(*progress),
+            Response::RestoreLoaded(progress) => Self::RestoreLoaded(*progress),
             Response::UsersChanged(revision) => Self::UsersChanged(*revision),
             Response::LeasesFreed(zones) => Self::LeasesFreed(Cow::Borrowed(zones)),
             Response::Surveyed(survey) => Self::Surveyed(Cow::Borrowed(survey)),
@@ -173,6 +175,7 @@ impl From<WireResponse<'_>> for Response {
                 Self::ReplicaHealth(Box::new(health.into_owned()))
             }
             WireResponse::Backup(progress) => Self::Backup(progress),
+            WireResponse::RestoreLoaded(progress) => Self::RestoreLoaded(progress),
             WireResponse::UsersChanged(revision) => Self::UsersChanged(revision),
             WireResponse::CounterWritten(receipt, number) => {
                 receipt.into_response(Some(number), Vec::new())

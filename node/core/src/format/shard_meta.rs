@@ -57,6 +57,8 @@ impl LeveledRecord for ShardMeta {
         body.put_since(WITH_LIVE_BYTES, &self.live_bytes);
         body.put_since(WITH_VISIBLE_BYTES, &self.visible_bytes);
         body.put_since(WITH_VISIBLE_BYTES, &self.loser_bytes);
+        body.put_since(WITH_VISIBLE_BYTES, &self.staged);
+        body.put_since(WITH_VISIBLE_BYTES, &self.inexact_hashes_before_ms);
         body.finish()
     }
 
@@ -74,6 +76,8 @@ impl LeveledRecord for ShardMeta {
         meta.live_bytes = body.take_since(WITH_LIVE_BYTES)?;
         meta.visible_bytes = body.take_since(WITH_VISIBLE_BYTES)?;
         meta.loser_bytes = body.take_since(WITH_VISIBLE_BYTES)?;
+        meta.staged = body.take_since(WITH_VISIBLE_BYTES)?;
+        meta.inexact_hashes_before_ms = body.take_since(WITH_VISIBLE_BYTES)?;
 
         body.finish()?;
         Ok((header, meta))

@@ -72,6 +72,16 @@ impl VariantLevels {
                 };
                 Ok(envelope.max(self.of_message(&relayed.message)?))
             }
+            PeerMessage::RaftSnapshot {
+                body:
+                    RaftSnapshotMessage::Page {
+                        is_packed: true, ..
+                    },
+                ..
+            } => Ok(MessageLevel {
+                level: FeatureLevel::BULK_PAGES,
+                cause: ("RaftSnapshotMessage", "Page"),
+            }),
             PeerMessage::Raft { .. }
             | PeerMessage::RaftSnapshot {
                 body:
@@ -95,6 +105,10 @@ impl VariantLevels {
             ReplicationMessage::AntiEntropyCompareKeys { .. }
             | ReplicationMessage::AntiEntropyDifferences { .. } => {
                 (FeatureLevel::KEY_COMPARISON, "AntiEntropyCompareKeys")
+            }
+            ReplicationMessage::AntiEntropyCopyKeys { .. }
+            | ReplicationMessage::AntiEntropyCopied { .. } => {
+                (FeatureLevel::BULK_PAGES, "AntiEntropyCopyKeys")
             }
             ReplicationMessage::CheckTombstones { .. } => {
                 (FeatureLevel::TOMBSTONE_CHECK, "CheckTombstones")

@@ -6,5 +6,8 @@ use crate::store::keys::RecordKind;
 /// soon afterwards.
 pub fn is_stream_key(key: &[u8]) -> bool {
     let kind = key.first().and_then(|kind| RecordKind::from_number(*kind));
-    matches!(kind, Some(RecordKind::Outbox | RecordKind::RaftEntry))
+    matches!(
+        kind,
+        Some(RecordKind::Outbox | RecordKind::RaftEntry | RecordKind::StagedPage)
+    )
 }

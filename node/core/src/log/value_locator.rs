@@ -17,7 +17,7 @@ use crate::api::write::Effect;
 use crate::ids::KeyspaceId;
 use crate::log::command::Command;
 use crate::log::entry::{ENTRY_FORMAT, RaftEntryRecord};
-use crate::store::keys::{OutboxKey, RecordKind, VersionKey};
+use crate::store::keys::{OutboxKey, RecordKind, StagedPageKey, VersionKey};
 
 /// Calls `found`, in order, with the range of each byte string in `record` that may be a value and
 /// is at least `bytes_min` long.
@@ -28,6 +28,7 @@ pub fn locate(key: &[u8], record: &Bytes, bytes_min: usize, found: &mut dyn FnMu
         Some(RecordKind::Version | RecordKind::MirrorVersion) => locate_in_version(key, record),
         Some(RecordKind::Outbox) => locate_in_outbox(key, record),
         Some(RecordKind::RaftEntry) if !is_control_key(key) => locate_in_entry(record),
+        Some(RecordKind::StagedPage) => locate_in_page(key, record),
         Some(_) | None => None,
     };
     let ranges = ranges.into_iter().flatten();
@@ -56,6 +57,12 @@ fn locate_in_version(key: &[u8], record: &Bytes) -> Option<Vec<Range<usize>>> {
         .iter()
         .filter_map(|sibling| sibling.content.value());
     values.map(|value| subslice_range(record, value)).collect()
+}
+
+/// A staged page counts as one value, so that it shares its bytes with the log entry that staged it.
+fn locate_in_page(key: &[u8], record: &Bytes) -> Option<Vec<Range<usize>>> {
+    let page = StagedPageKey::decode_record(key, record).ok()?;
+    Some(vec![subslice_range(record, &page.0)?])
 }
 
 fn locate_in_outbox(key: &[u8], record: &Bytes) -> Option<Vec<Range<usize>>> {

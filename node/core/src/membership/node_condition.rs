@@ -112,6 +112,7 @@ pub(crate) const fn is_logged_by_leader(body: &ReplicationMessage) -> bool {
         ReplicationMessage::Effects { .. }
             | ReplicationMessage::CheckTombstones { .. }
             | ReplicationMessage::AntiEntropyDifferences { .. }
+            | ReplicationMessage::AntiEntropyCopied { .. }
             | ReplicationMessage::AntiEntropyStates { .. }
             | ReplicationMessage::AntiEntropyOpIds { .. }
     )

@@ -120,7 +120,9 @@ impl Mirrors {
             | ReplicationMessage::AntiEntropyOpened { .. }
             | ReplicationMessage::AntiEntropyRanges { .. }
             | ReplicationMessage::AntiEntropyCompareKeys { .. }
+            | ReplicationMessage::AntiEntropyCopyKeys { .. }
             | ReplicationMessage::AntiEntropyDifferences { .. }
+            | ReplicationMessage::AntiEntropyCopied { .. }
             | ReplicationMessage::AntiEntropyStates { .. }
             | ReplicationMessage::AntiEntropyOpIds { .. }
             | ReplicationMessage::AntiEntropyLost { .. } => return,
@@ -280,6 +282,7 @@ impl Mirrors {
                 shard: from.shard,
                 sharding: node.sharding(from.keyspace),
                 ignores_subkeys: false,
+                ignores_transactions: false,
             },
             view: node.engine.view()?,
             received,

@@ -101,6 +101,11 @@ impl ReplicationContext<'_> {
             shard: to.shard,
             sharding,
             ignores_subkeys: self.config.injected_bugs.split_fields_by_name.is_on(),
+            ignores_transactions: self
+                .config
+                .injected_bugs
+                .op_id_filter_drops_transactions
+                .is_on(),
         })
     }
 

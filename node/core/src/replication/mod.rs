@@ -52,7 +52,8 @@ pub(crate) mod work_share;
 
 use std::collections::BTreeMap;
 
-use anti_entropy::AntiEntropyReceiver;
+use anti_entropy::{AntiEntropyReceiver, NextPage};
+use backup_restore::SortedStream;
 use disk_loss_rebuild::RebuildProgress;
 use gc::GarbageCollector;
 use meridian_causal::{Dot, Incarnation, VersionVector, ZoneId};
@@ -65,6 +66,7 @@ use tombstone_check::TombstoneCheck;
 
 use crate::api::catch_up::CopyPosition;
 use crate::api::peer_message::ReplicationMessage;
+use crate::api::restart_reason::RestartReason;
 use crate::api::write::Effect;
 use crate::catalog::Catalog;
 use crate::catalog::replication_peers::{find_peer, overlapping_groups};
@@ -110,6 +112,7 @@ pub(crate) struct Replicator {
     tombstone_check: TombstoneCheck,
     rebuild: RebuildProgress,
     known: PeerVectors,
+    sorted_stream: SortedStream,
 }
 
 impl Replicator {
@@ -147,12 +150,14 @@ impl Replicator {
     /// They may also have included data from anti-entropy, so a running anti-entropy round
     /// restarts.
     pub(crate) fn handle_lost_proposals(&mut self) {
-        self.anti_entropy.cancel_round();
+        self.anti_entropy.cancel_round(RestartReason::ProposalsLost);
         self.receiver.forget_proposed();
+        self.sorted_stream.proposed = None;
     }
 
     /// Handles one replication message. Must be called only on a leader whose state is current, or if
     /// [`Self::has_view_for`] holds.
+    #[expect(clippy::too_many_lines, reason = "one arm for each message")]
     pub(crate) fn receive(
         &mut self,
         proposer: &mut Proposer<'_>,
@@ -209,10 +214,13 @@ impl Replicator {
             ReplicationMessage::CheckTombstones { stable, tombstones } => {
                 tombstone_check::handle_page(proposer, &stable, tombstones, context);
             }
+            ReplicationMessage::NeedsAntiEntropy if self.sorted_stream.is_arriving(context.now) => {
+            }
             ReplicationMessage::NeedsAntiEntropy
             | ReplicationMessage::AntiEntropyOpened { .. }
             | ReplicationMessage::AntiEntropyRanges { .. }
             | ReplicationMessage::AntiEntropyDifferences { .. }
+            | ReplicationMessage::AntiEntropyCopied { .. }
             | ReplicationMessage::AntiEntropyStates { .. }
             | ReplicationMessage::AntiEntropyOpIds { .. }
             | ReplicationMessage::AntiEntropyLost { .. } => {
@@ -223,6 +231,7 @@ impl Replicator {
             ReplicationMessage::AntiEntropyOpen { .. }
             | ReplicationMessage::AntiEntropyHashes { .. }
             | ReplicationMessage::AntiEntropyCompareKeys { .. }
+            | ReplicationMessage::AntiEntropyCopyKeys { .. }
             | ReplicationMessage::AntiEntropyFetch { .. }
             | ReplicationMessage::AntiEntropyFetchOpIds { .. } => {
                 self.sender
@@ -393,6 +402,15 @@ impl Replicator {
         );
     }
 
+    /// Sends the pages of initial copies that have been read in the background.
+    pub(crate) fn send_copied_pages(
+        &mut self,
+        proposer: &mut Proposer<'_>,
+        context: &mut ReplicationContext<'_>,
+    ) {
+        self.sender.send_copied_pages(proposer.id(), context);
+    }
+
     /// Starts an anti-entropy round with `side`, unless a round is in progress.
     pub(crate) fn start_anti_entropy(
         &mut self,
@@ -412,12 +430,19 @@ impl Replicator {
         self.sender.views.len()
     }
 
+    /// Returns whether a peer waits for a page that is being read in the background.
+    pub(crate) fn is_reading_pages(&self) -> bool {
+        let mut views = self.sender.views.values();
+        views.any(|view| view.next_page.as_ref().is_some_and(NextPage::is_requested))
+    }
+
     /// Returns whether `body` requests a page of a view that is open here.
     pub(crate) fn has_view_for(&self, body: &ReplicationMessage) -> bool {
         matches!(
             body,
             ReplicationMessage::AntiEntropyHashes { session, .. }
             | ReplicationMessage::AntiEntropyCompareKeys { session, .. }
+            | ReplicationMessage::AntiEntropyCopyKeys { session, .. }
             | ReplicationMessage::AntiEntropyFetch { session, .. }
             | ReplicationMessage::AntiEntropyFetchOpIds { session, .. }
                 if self.sender.views.contains_key(session)

@@ -190,8 +190,10 @@ fn proves_rollback(body: &ReplicationMessage, meta: &ShardMeta, sent_max: u64) -
         | ReplicationMessage::AntiEntropyHashes { .. }
         | ReplicationMessage::AntiEntropyRanges { .. }
         | ReplicationMessage::AntiEntropyCompareKeys { .. }
+        | ReplicationMessage::AntiEntropyCopyKeys { .. }
         | ReplicationMessage::AntiEntropyFetch { .. }
         | ReplicationMessage::AntiEntropyDifferences { .. }
+        | ReplicationMessage::AntiEntropyCopied { .. }
         | ReplicationMessage::AntiEntropyStates { .. }
         | ReplicationMessage::AntiEntropyFetchOpIds { .. }
         | ReplicationMessage::AntiEntropyOpIds { .. }

@@ -59,7 +59,9 @@ pub(super) struct EffectSender {
 
 /// A read-only snapshot of the shard that is kept open for another zone's anti-entropy round.
 pub(super) struct AntiEntropyView {
-    pub(super) view: Box<dyn View>,
+    pub(super) view: std::sync::Arc<dyn View>,
+    /// The next page, if the receiver makes an initial copy.
+    pub(super) next_page: Option<super::anti_entropy::NextPage>,
     pub(super) snapshot: VersionVector,
     pub(super) filter: KeyFilter,
     pub(super) receiver: ReplicationEndpoint,

@@ -35,6 +35,7 @@ impl ReplicationContext<'_> {
             ReplicationMessage::AntiEntropyOpen { .. }
             | ReplicationMessage::AntiEntropyHashes { .. }
             | ReplicationMessage::AntiEntropyCompareKeys { .. }
+            | ReplicationMessage::AntiEntropyCopyKeys { .. }
             | ReplicationMessage::AntiEntropyFetch { .. }
             | ReplicationMessage::AntiEntropyFetchOpIds { .. } => {
                 self.may_send_data(id.into(), from)
@@ -44,6 +45,7 @@ impl ReplicationContext<'_> {
             | ReplicationMessage::AntiEntropyOpened { .. }
             | ReplicationMessage::AntiEntropyRanges { .. }
             | ReplicationMessage::AntiEntropyDifferences { .. }
+            | ReplicationMessage::AntiEntropyCopied { .. }
             | ReplicationMessage::AntiEntropyStates { .. }
             | ReplicationMessage::AntiEntropyOpIds { .. }
             | ReplicationMessage::AntiEntropyLost { .. } => self.may_send_data(from, id.into()),

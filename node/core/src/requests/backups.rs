@@ -8,8 +8,9 @@
 //! Backup pages are read from a snapshot of the keyspace in `reads::backup_delta`. A restored
 //! keyspace gets its name in `control::keyspace_restore`.
 
-use crate::api::backup::{BackupRequest, RestoreBatch, RestoreProgress};
+use crate::api::backup::{BackupRequest, RestoreProgress};
 use crate::api::request::Response;
+use crate::catalog::conflict_policy::ConflictPolicy;
 use crate::consensus::Proposer;
 use crate::consensus::access_preconditions::AccessKind;
 use crate::core::Core;
@@ -22,12 +23,15 @@ use crate::tracker::RoutedRequest;
 impl Core {
     /// Serves a backup or restore request at the leader.
     pub(super) fn handle_backup_request(&mut self, routed: &RoutedRequest, request: BackupRequest) {
-        let is_restore = matches!(request, BackupRequest::RestoreWrite(_));
+        let is_restore = matches!(
+            request,
+            BackupRequest::RestoreWrite(_) | BackupRequest::RestoreLoad(_)
+        );
         let succeeded = self.with_group(routed.group, |replica, node, tracker| {
             let proposer = &mut replica.group.proposer();
             let result = handle_shard_request(proposer, &mut replica.replication, node, request);
             let succeeded = result.is_ok();
-            tracker.respond(routed.origin, result.map(Response::Backup));
+            tracker.respond(routed.origin, result);
             succeeded
         });
 
@@ -43,8 +47,8 @@ fn handle_shard_request(
     replication: &mut Replicator,
     node: &NodeContext,
     request: BackupRequest,
-) -> Result<RestoreProgress, Error> {
-    match request {
+) -> Result<Response, Error> {
+    let progress = match request {
         BackupRequest::Started { .. } => propose_backup_note(proposer, node, BackupEvent::Started),
         BackupRequest::Completed {
             position, cut_ms, ..
@@ -57,9 +61,16 @@ fn handle_shard_request(
             propose_backup_note(proposer, node, BackupEvent::Completed { through, cut_ms })
         }
         BackupRequest::RestoreWrite(restored) => {
-            propose_restored_versions(proposer, replication, node, *restored)
+            let policy = check_restore(proposer, node)?;
+            Ok(replication.restore(proposer, *restored, policy))
         }
-    }
+        BackupRequest::RestoreLoad(page) => {
+            check_restore(proposer, node)?;
+            let progress = replication.restore_page(proposer, *page, node);
+            return Ok(Response::RestoreLoaded(progress));
+        }
+    };
+    progress.map(Response::Backup)
 }
 
 fn propose_backup_note(
@@ -79,13 +90,9 @@ fn propose_backup_note(
     Ok(RestoreProgress::default())
 }
 
-fn propose_restored_versions(
-    proposer: &mut Proposer<'_>,
-    replication: &mut Replicator,
-    node: &NodeContext,
-    restored: RestoreBatch,
-) -> Result<RestoreProgress, Error> {
-    let keyspace = node.catalog.keyspaces.get(&restored.keyspace);
+/// Checks that the group may store restored versions now, and returns its keyspace's conflict policy.
+fn check_restore(proposer: &Proposer<'_>, node: &NodeContext) -> Result<ConflictPolicy, Error> {
+    let keyspace = node.catalog.keyspaces.get(&proposer.id().keyspace);
     let keyspace = keyspace.filter(|keyspace| keyspace.restore_target().is_some());
     let keyspace = keyspace.ok_or(Error::KeyspaceNotFound)?;
     let access = AccessKind::Write {
@@ -97,5 +104,5 @@ fn propose_restored_versions(
         return Err(Error::DiskFull);
     }
 
-    Ok(replication.restore(proposer, restored, node.catalog.conflict_policy(keyspace)))
+    Ok(node.catalog.conflict_policy(keyspace))
 }

@@ -28,6 +28,7 @@ use crate::error::Error;
 use crate::ids::GroupId;
 use crate::limits::SCRUB_SLICE_BYTES;
 use crate::store::keys::{ShardMetaKey, VersionKey};
+use crate::store::record;
 
 /// The factor by which a page may grow after its first reading, before it is cut short.
 const GROWTH_FACTOR: u64 = 2;
@@ -71,6 +72,9 @@ pub fn read_page(view: &dyn Read, request: &PageRequest) -> Result<Option<PageHa
     let (from, to) = VersionKey::range(request.group.into(), &request.from, request.to.as_deref());
     let (mut page, mut last, mut is_intact) = (PageHashes::default(), None, true);
     view.scan_partial(&from, &to, &mut |key, record, is_damaged| {
+        if record::is_ahead_of(record, applied) {
+            return ControlFlow::Continue(());
+        }
         is_intact &= !is_damaged;
         page.hashes.insert(hash_record(key, record));
         page.bytes = page.bytes.saturating_add(record_cost(key, record));

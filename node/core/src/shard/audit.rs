@@ -33,6 +33,11 @@ impl Shard {
     }
 
     fn find_difference(&self, read: &dyn Read) -> Result<Option<String>, Error> {
+        if self.meta.staged.pages > 0 {
+            // The store may have the keys of a load, which the totals do not include yet.
+            return Ok(None);
+        }
+
         let (prefix, meta, found) = (self.group.into(), &self.meta, self.recount(read)?);
         let totals = [
             ("keys", meta.keys, found.keys),

@@ -35,6 +35,7 @@ pub mod cleanup;
 pub(crate) mod handover;
 pub mod leases;
 pub mod op_ids;
+pub(crate) mod page_load;
 pub mod records;
 pub mod replication;
 pub(crate) mod transactions;
@@ -48,6 +49,7 @@ mod maps;
 mod op_id_import;
 mod op_id_index;
 mod sibling_limits;
+mod staged_pages;
 mod stored_results;
 mod write;
 pub(crate) mod write_size;
@@ -61,6 +63,7 @@ use cleanup::index_watermarks::LowWatermarks;
 use meridian_causal::{Dot, Incarnation, OpId};
 use meridian_storage::Read;
 use op_id_index::OpIdIndex;
+use page_load::LoadedPages;
 
 use crate::api::lease::{LeaseChange, LeaseOutcome};
 use crate::api::request::Response;
@@ -88,6 +91,8 @@ pub struct Shard {
     /// Op ids recorded at or below this log index are treated as unknown. It is 0 unless a test
     /// injects a bug.
     op_ids_lost_through: u64,
+    /// The result of the load for the next entry, if that installs the staged pages.
+    pub(crate) loaded: Option<Box<LoadedPages>>,
 }
 
 /// The results of applying one log entry, for the requests and components that wait for it.
@@ -118,6 +123,8 @@ pub struct EntryResults {
     pub lease_changes: Vec<LeaseChange>,
     /// The op ids of the writes whose versions expired.
     pub expired_op_ids: Vec<OpId>,
+    /// The store keys that a load wrote for the entry, if the simulator observes them.
+    pub loaded_keys: Vec<bytes::Bytes>,
 }
 
 impl Shard {
@@ -131,6 +138,7 @@ impl Shard {
             watermarks: LowWatermarks::default(),
             injected_bugs,
             op_ids_lost_through: 0,
+            loaded: None,
         }
     }
 
@@ -162,6 +170,7 @@ impl Shard {
             watermarks: LowWatermarks::default(),
             injected_bugs,
             op_ids_lost_through,
+            loaded: None,
         }))
     }
 
@@ -203,6 +212,7 @@ impl Shard {
         }
         self.meta.applied = index;
         self.meta.hlc = self.meta.hlc.max(command.hlc);
+        let loaded = self.loaded.take();
         let mut applier = Applier::new(
             self,
             RecordHeader {
@@ -212,6 +222,9 @@ impl Shard {
             command.agreed_ms,
             work,
         );
+        if let Some(loaded) = loaded {
+            applier.install_pages(*loaded)?;
+        }
         for op in command.ops {
             if let Op::Merge {
                 incarnation,
@@ -325,6 +338,11 @@ impl Applier<'_, '_, '_> {
             Op::DropLwwLosers { keys } => self.drop_losers(keys)?,
             Op::MarkLwwLosers { keys } => self.start_loser_retention(keys)?,
             Op::MarkOpIdsLost { before_ms } => self.mark_op_ids_lost(*before_ms),
+            Op::StagePage(op) => self.stage_page(op),
+            Op::InstallPages => assert!(
+                self.meta.staged.pages == 0,
+                "internal error: staged pages were installed before they were loaded"
+            ),
             Op::CountLiveBytes => self.count_live_bytes()?,
             Op::Fence {
                 incarnation,

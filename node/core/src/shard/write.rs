@@ -5,8 +5,8 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 use meridian_causal::{
-    CausalContext, Content, Dot, ReplaceMode, Sibling, SiblingSet, TtlWrite, UpdateError,
-    parse_integer, put_context,
+    CausalContext, Content, Dot, ReplaceMode, SiblingSet, TtlWrite, UpdateError, parse_integer,
+    put_context,
 };
 
 use super::applier::{Applier, LoadedKey};
@@ -307,7 +307,7 @@ impl Applier<'_, '_, '_> {
         mut state: LoadedKey,
     ) -> Result<CausalContext, Error> {
         state.set.apply(
-            to_sibling(dot, &effect),
+            effect.to_sibling(dot),
             &effect.replaced,
             &self.meta.received,
         );
@@ -405,19 +405,6 @@ pub(super) fn condition_holds(
         }
         WriteIntent::IfValue(value) => versions::has_single_value(set, value, meta.sibling_dedup()),
         WriteIntent::IfContext(context) => set.is_covered_by(context),
-    }
-}
-
-/// Returns the sibling that an effect with the id `dot` adds to its key.
-fn to_sibling(dot: Dot, effect: &Effect) -> Sibling {
-    Sibling {
-        dot,
-        content: effect.content.clone(),
-        written_at: effect.written_at,
-        expires_at_ms: effect.expires_at_ms,
-        op_id: effect.op_id,
-        transaction: effect.transaction,
-        ttl_change: None,
     }
 }
 

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use meridian_causal::{CausalContext, Hlc, Incarnation, SiblingDedup, VersionVector, ZoneId};
 use serde::{Deserialize, Serialize};
 
+use crate::api::backup::LoadProgress;
 use crate::api::recovered_writes::RecoveredWriteCounts;
 use crate::catalog::conflict_policy::ConflictPolicy;
 use crate::catalog::feature_level::FeatureLevel;
@@ -117,6 +118,24 @@ pub struct ShardMeta {
     pub visible_bytes: LiveBytes,
     /// The part of `visible_bytes` that last-writer-wins hides. Stored from feature level 13 on.
     pub loser_bytes: u64,
+    /// The pages that wait to be installed. Stored from feature level 13 on.
+    pub staged: StagedPages,
+    /// The records of op ids with an earlier timestamp may have an inexact key hash, because they can
+    /// predate feature level 12. Stored from feature level 13 on.
+    pub inexact_hashes_before_ms: u64,
+}
+
+/// The pages of a bulk copy that a shard has staged (`shard::staged_pages`).
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StagedPages {
+    /// The number of pages that were installed or discarded, which is the number of the first staged one.
+    pub first: u64,
+    /// The number of staged pages.
+    pub pages: u64,
+    /// Their total size.
+    pub bytes: u64,
+    /// The writes that they contain, if they come from a restore.
+    pub restored: VersionVector,
 }
 
 /// The size of a shard's live keys and values (`shard::records::live_bytes`).
@@ -210,6 +229,17 @@ impl ShardMeta {
         self.live_bytes.total.saturating_sub(visible)
     }
 
+    /// Returns how much the shard has of the sorted stream with this nonce.
+    pub fn load_progress(&self, nonce: u64) -> LoadProgress {
+        let last_in = |vector: &VersionVector| {
+            let stream = vector.iter().filter(|(other, _)| other.nonce() == nonce);
+            stream.map(|(_, counter)| counter).max().unwrap_or(0)
+        };
+        let loaded = last_in(&self.received);
+        let received = loaded.max(last_in(&self.staged.restored));
+        LoadProgress { received, loaded }
+    }
+
     /// Returns the metadata of an empty shard.
     pub fn new(incarnation: Incarnation) -> Self {
         Self {
@@ -248,6 +278,8 @@ impl ShardMeta {
             live_bytes: LiveBytes::default(),
             visible_bytes: LiveBytes::default(),
             loser_bytes: 0,
+            staged: StagedPages::default(),
+            inexact_hashes_before_ms: 0,
         }
     }
 

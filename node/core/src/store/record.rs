@@ -71,6 +71,12 @@ const FRAME_BYTES_MAX: usize = 1 + 10 + 8;
 /// body of `body_bytes`.
 pub fn begin(format: u8, header: RecordHeader, body_bytes: usize) -> Vec<u8> {
     let mut record = Vec::with_capacity(FRAME_BYTES_MAX + body_bytes);
+    append_frame(&mut record, format, header);
+    record
+}
+
+/// Appends `format` and `header` to an empty buffer.
+pub fn append_frame(record: &mut Vec<u8>, format: u8, header: RecordHeader) {
     record.push(format);
     let mut rest = header.index;
     while let Some(more) = (rest >= 0x80).then_some(rest >> 7) {
@@ -79,7 +85,6 @@ pub fn begin(format: u8, header: RecordHeader, body_bytes: usize) -> Vec<u8> {
     }
     record.push(low_bits(rest));
     record.extend_from_slice(&header.hlc.0.to_be_bytes());
-    record
 }
 
 fn low_bits(value: u64) -> u8 {
@@ -104,6 +109,13 @@ pub fn parse_frame(record: &[u8], known: u8) -> Result<(RecordHeader, &[u8]), Re
         },
         body,
     ))
+}
+
+/// Returns whether `record` comes from a log entry after `applied`. Only a load writes such records: it
+/// precedes the entry that installs its pages, and even views that are already open can show it.
+pub fn is_ahead_of(record: &[u8], applied: u64) -> bool {
+    let frame = record.first().map(|format| parse_frame(record, *format));
+    matches!(frame, Some(Ok((header, _))) if header.index > applied)
 }
 
 fn read_varint(bytes: &[u8]) -> Option<(u64, &[u8])> {

@@ -7,10 +7,11 @@ use meridian_causal::{
     SubkeyKind, ZoneId,
 };
 use meridian_core::api::backup::{
-    BackupPage, BackupQuery, BackupSelection, ChangedKey, LogPosition, RestoreBatch,
+    BackupPage, BackupQuery, BackupSelection, ChangedKey, LogPosition, RestoreBatch, RestorePage,
 };
 use meridian_core::api::write::Effect;
 use meridian_core::catalog::Catalog;
+use meridian_core::catalog::Sharding;
 use meridian_core::ids::{KeyspaceId, ShardId};
 use meridian_core::limits::FIELD_SIZE_BYTES_MAX;
 use meridian_proto::admin::v1 as pb;
@@ -124,46 +125,15 @@ pub(crate) fn restored_from_wire(
     catalog: &Catalog,
     request: pb::RestoreWriteRequest,
 ) -> Result<RestoreBatch, ApiError> {
-    let keyspace = keyspace_id_from_wire(request.keyspace)?;
-    let record = catalog.keyspaces.get(&keyspace);
-    let shards = record.map_or(0, |record| record.shards);
-    let shard = u16::try_from(request.shard).ok().map(ShardId);
-    let shard = shard.filter(|shard| shard.0 < shards);
-    let shard = shard.ok_or_else(|| {
-        let requested = request.shard;
-        let error = ApiError::keyspace_not_found(&format!("{keyspace} (restore target, shard {requested})"));
-        match shards.checked_sub(1) {
-            Some(last) => error.with_message(format!(
-                "cannot restore shard {requested}: it is out of range, because the last shard of the target keyspace (id {keyspace}) \
-                 is shard {last}"
-            )),
-            None => error,
-        }
-    })?;
-    let zone = match request.zone.as_str() {
-        "" => ZoneId::GLOBAL,
-        name => zone_id_by_name(catalog, name)?,
-    };
-    if !request.versions.is_empty() && request.first == 0 {
-        return Err(invalid(
-            "invalid restore request: the number of the first version (field `first`) must be at least 1".to_owned(),
-        ));
-    }
+    let (keyspace, shard) = restored_shard(catalog, request.keyspace, request.shard)?;
+    let zone = origin_zone(catalog, &request.zone)?;
+    check_first(request.first, &request.versions)?;
     let versions = request.versions.into_iter();
     let effects: Vec<Effect> = versions.map(effect_from_wire).collect::<Result<_, _>>()?;
 
     let sharding = catalog.sharding_of(keyspace);
-    let is_misplaced =
-        |key: &&[u8]| sharding.is_some_and(|sharding| sharding.shard_of(key) != shard);
-    let mut keys = effects
-        .iter()
-        .map(|effect| meridian_causal::parent_key(&effect.key));
-    if let Some(key) = keys.find(is_misplaced) {
-        return Err(invalid(format!(
-            "key {} does not belong to shard {}; restore with the shard count and the hash tags of the backup",
-            key.escape_ascii(),
-            shard.0
-        )));
+    for effect in &effects {
+        check_placement(sharding, shard, effect)?;
     }
     Ok(RestoreBatch {
         keyspace,
@@ -173,6 +143,97 @@ pub(crate) fn restored_from_wire(
         effects,
         op_floor_ms: request.op_floor_ms,
     })
+}
+
+/// Validates and converts a page of a shard's sorted stream.
+pub(crate) fn restore_page_from_wire(
+    catalog: &Catalog,
+    request: pb::RestoreLoadRequest,
+) -> Result<RestorePage, ApiError> {
+    let (keyspace, shard) = restored_shard(catalog, request.keyspace, request.shard)?;
+    check_first(request.first, &request.versions)?;
+
+    let sharding = catalog.sharding_of(keyspace);
+    let mut versions: Vec<(ZoneId, Effect)> = Vec::with_capacity(request.versions.len());
+    for restored in request.versions {
+        let version = restored.version.as_ref();
+        let zone = origin_zone(catalog, version.map_or("", |version| &version.zone))?;
+        let is_plain = version.is_none_or(|version| !version.deleted && version.part.is_none());
+        let effect = effect_from_wire(restored)?;
+        check_placement(sharding, shard, &effect)?;
+        if !is_plain
+            || versions
+                .last()
+                .is_some_and(|(_, last)| last.key >= effect.key)
+        {
+            return Err(invalid(format!(
+                "key {} is out of order, deleted, or a part of a map; send it with `RestoreWrite`",
+                meridian_causal::parent_key(&effect.key).escape_ascii()
+            )));
+        }
+        versions.push((zone, effect));
+    }
+
+    let page = RestorePage::new((keyspace, shard), request.nonce, request.first);
+    Ok(RestorePage {
+        flush: request.flush,
+        ..page.with_versions(versions)
+    })
+}
+
+fn restored_shard(
+    catalog: &Catalog,
+    keyspace: u64,
+    requested: u32,
+) -> Result<(KeyspaceId, ShardId), ApiError> {
+    let keyspace = keyspace_id_from_wire(keyspace)?;
+    let record = catalog.keyspaces.get(&keyspace);
+    let shards = record.map_or(0, |record| record.shards);
+    let shard = u16::try_from(requested).ok().map(ShardId);
+    let shard = shard.filter(|shard| shard.0 < shards);
+    let shard = shard.ok_or_else(|| {
+        let error = ApiError::keyspace_not_found(&format!("{keyspace} (restore target, shard {requested})"));
+        match shards.checked_sub(1) {
+            Some(last) => error.with_message(format!(
+                "cannot restore shard {requested}: it is out of range, because the last shard of the target keyspace (id {keyspace}) \
+                 is shard {last}"
+            )),
+            None => error,
+        }
+    })?;
+    Ok((keyspace, shard))
+}
+
+fn origin_zone(catalog: &Catalog, name: &str) -> Result<ZoneId, ApiError> {
+    match name {
+        "" => Ok(ZoneId::GLOBAL),
+        name => zone_id_by_name(catalog, name),
+    }
+}
+
+fn check_first(first: u64, versions: &[pb::RestoreVersion]) -> Result<(), ApiError> {
+    if !versions.is_empty() && first == 0 {
+        return Err(invalid(
+            "invalid restore request: the number of the first version (field `first`) must be at least 1".to_owned(),
+        ));
+    }
+    Ok(())
+}
+
+fn check_placement(
+    sharding: Option<Sharding>,
+    shard: ShardId,
+    effect: &Effect,
+) -> Result<(), ApiError> {
+    let key = meridian_causal::parent_key(&effect.key);
+    if sharding.is_some_and(|sharding| sharding.shard_of(key) != shard) {
+        return Err(invalid(format!(
+            "key {} does not belong to shard {}; restore with the shard count and the hash tags of the backup",
+            key.escape_ascii(),
+            shard.0
+        )));
+    }
+    Ok(())
 }
 
 /// Converts a keyspace id from its protobuf form. A keyspace that is being restored has no name

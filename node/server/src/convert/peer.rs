@@ -7,6 +7,7 @@ use meridian_causal::ZoneId;
 use meridian_core::Error;
 use meridian_core::api::message_relay::RelayedMessage;
 use meridian_core::api::node_condition::NodeCondition;
+use meridian_core::api::packed_records::PackedRecords;
 use meridian_core::api::peer_message::{
     AdmissionMessage, BootstrapState, PeerMessage, RaftSnapshotMessage,
 };
@@ -217,13 +218,18 @@ fn snapshot_to_wire(message: RaftSnapshotMessage) -> pb::image::Body {
             snapshot,
             after,
             records,
+            is_packed,
             done,
-        } => pb::image::Body::Page(pb::ImagePage {
-            image: snapshot,
-            after,
-            records: pairs_to_wire(records),
-            done,
-        }),
+        } => {
+            let unpacked = (!is_packed).then(|| records.unpack().ok()).flatten();
+            pb::image::Body::Page(pb::ImagePage {
+                image: snapshot,
+                after,
+                packed: unpacked.is_none().then_some(records.0),
+                records: pairs_to_wire(unpacked.unwrap_or_default()),
+                done,
+            })
+        }
         RaftSnapshotMessage::Lost { snapshot } => {
             pb::image::Body::Lost(pb::ImageLost { image: snapshot })
         }
@@ -239,7 +245,11 @@ fn snapshot_from_wire(body: pb::image::Body) -> RaftSnapshotMessage {
         pb::image::Body::Page(page) => RaftSnapshotMessage::Page {
             snapshot: page.image,
             after: page.after,
-            records: pairs_from_wire(page.records),
+            is_packed: page.packed.is_some(),
+            records: page.packed.map_or_else(
+                || pairs_from_wire(page.records).into_iter().collect(),
+                PackedRecords,
+            ),
             done: page.done,
         },
         pb::image::Body::Lost(lost) => RaftSnapshotMessage::Lost {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use meridian_causal::{Content, Dot, Hlc, Incarnation, OpId, TransactionTag, VersionVector};
+use meridian_core::api::packed_records::PackedRecords;
 use meridian_core::api::peer_message::{RangeKeyHashes, RangeStates, ReplicationMessage};
 use meridian_core::api::write::Effect;
 use meridian_proto::peer::v1 as pb;
@@ -124,6 +125,18 @@ pub(crate) fn to_wire(body: ReplicationMessage) -> Body {
             differences: differences.into_iter().map(states_to_wire).collect(),
             next,
         }),
+        ReplicationMessage::AntiEntropyCopyKeys { session, from } => {
+            Body::CopyKeys(pb::CopyKeys { session, from })
+        }
+        ReplicationMessage::AntiEntropyCopied {
+            session,
+            plain,
+            others,
+        } => Body::CopiedKeys(pb::CopiedKeys {
+            session,
+            plain: plain.0,
+            others: Some(states_to_wire(others)),
+        }),
         ReplicationMessage::CheckTombstones { stable, tombstones } => {
             Body::CheckTombstones(pb::CheckTombstones {
                 stable: vector_to_wire(&stable),
@@ -202,6 +215,14 @@ pub(crate) fn from_wire(body: Option<Body>) -> Result<ReplicationMessage, WireEr
         },
         Body::CompareKeys(keys) => key_hashes_from_wire(keys),
         Body::CompareDifferences(found) => differences_from_wire(found),
+        Body::CopyKeys(pb::CopyKeys { session, from }) => {
+            ReplicationMessage::AntiEntropyCopyKeys { session, from }
+        }
+        Body::CopiedKeys(page) => ReplicationMessage::AntiEntropyCopied {
+            session: page.session,
+            plain: PackedRecords(page.plain),
+            others: states_from_wire(require_variant("range of copied keys", page.others)?),
+        },
         Body::CheckTombstones(check) => ReplicationMessage::CheckTombstones {
             stable: vector_from_wire("stable", &check.stable)?,
             tombstones: check
@@ -245,16 +266,23 @@ fn key_hashes_from_wire(keys: pb::CompareKeys) -> ReplicationMessage {
     }
 }
 
-fn differences_from_wire(found: pb::CompareDifferences) -> ReplicationMessage {
-    let range = |range: pb::RangeStates| RangeStates {
+fn states_from_wire(range: pb::RangeStates) -> RangeStates {
+    RangeStates {
         from: range.from,
         to: range.to,
         states: pairs_from_wire(range.states),
-    };
+    }
+}
+
+fn differences_from_wire(found: pb::CompareDifferences) -> ReplicationMessage {
     ReplicationMessage::AntiEntropyDifferences {
         session: found.session,
         from: found.from,
-        differences: found.differences.into_iter().map(range).collect(),
+        differences: found
+            .differences
+            .into_iter()
+            .map(states_from_wire)
+            .collect(),
         next: found.next,
     }
 }

@@ -197,6 +197,15 @@ fn key_comparison() -> impl Strategy<Value = ReplicationMessage> {
             let ranges = vec![RangeKeyHashes { from, to, hashes }];
             ReplicationMessage::AntiEntropyCompareKeys { session, ranges }
         }),
+        (any::<u64>(), bytes())
+            .prop_map(|(session, from)| ReplicationMessage::AntiEntropyCopyKeys { session, from }),
+        (any::<u64>(), bytes(), bytes(), pairs()).prop_map(|(session, from, to, states)| {
+            ReplicationMessage::AntiEntropyCopied {
+                session,
+                plain: states.iter().cloned().collect(),
+                others: RangeStates { from, to, states },
+            }
+        }),
         (
             any::<u64>(),
             bytes(),
@@ -305,7 +314,8 @@ fn message() -> impl Strategy<Value = PeerMessage> {
                     body: RaftSnapshotMessage::Page {
                         snapshot: snapshot_id,
                         after,
-                        records,
+                        is_packed: records.len() % 2 == 0,
+                        records: records.into_iter().collect(),
                         done,
                     },
                 }

@@ -334,6 +334,9 @@ impl CoreThread {
             OperatorNotice::AntiEntropyFinished { group } => {
                 tracing::info!(core, %group, "finished anti-entropy and caught up with another zone");
             }
+            OperatorNotice::CopyRestarted { group, reason } => {
+                tracing::warn!(core, %group, "copying the shard again, because {reason}");
+            }
             OperatorNotice::SnapshotInstalled { group, index } => {
                 tracing::info!(core, %group, index, "installed a Raft snapshot");
                 self.context.change_notifier.notify_changed(&[group]);

@@ -85,7 +85,8 @@ mod tests {
             body: RaftSnapshotMessage::Page {
                 snapshot: 1,
                 after: Bytes::new(),
-                records: vec![(Bytes::new(), vec![0; bytes].into())],
+                records: [([], vec![0; bytes])].into_iter().collect(),
+                is_packed: true,
                 done: false,
             },
         }

@@ -105,11 +105,12 @@ mod tests {
     use meridian_core::ids::GroupId;
 
     fn page(value: usize) -> PeerMessage {
-        let records = vec![(Bytes::new(), Bytes::from(vec![0; value]))];
+        let records = [([], vec![0; value])].into_iter().collect();
         let body = RaftSnapshotMessage::Page {
             snapshot: 1,
             after: Bytes::new(),
             records,
+            is_packed: true,
             done: false,
         };
         PeerMessage::RaftSnapshot {

@@ -336,7 +336,7 @@ const EMPTY_CALLS: [(&str, &str, RequiredPermission); 15] = [
     ),
     (
         "admin.v1.Backups",
-        "RestoreBegin RestoreWrite RestoreEnd",
+        "RestoreBegin RestoreWrite RestoreLoad RestoreEnd",
         RequiredPermission::Admin,
     ),
     (

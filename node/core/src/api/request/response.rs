@@ -3,6 +3,7 @@
 use meridian_causal::{CausalContext, Dot, MemberResult, OpId, ZoneId};
 
 use super::{GroupStatus, ReadResult, ZoneLag};
+use crate::api::backup::LoadProgress;
 use crate::api::backup::RestoreProgress;
 use crate::api::internal_requests::InternalResponse;
 use crate::api::lease::LeaseGrant;
@@ -69,6 +70,8 @@ pub enum Response {
     ReplicaHealth(Box<ReplicaHealth>),
     /// The request from a backup or a restore was recorded.
     Backup(RestoreProgress),
+    /// The progress of a restore's sorted stream.
+    RestoreLoaded(LoadProgress),
     /// The requested change to users or roles is in effect from this revision on.
     UsersChanged(u64),
     /// The zones that now grant leases again. Empty if no zone was waiting for lost leases to

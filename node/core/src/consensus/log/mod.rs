@@ -153,6 +153,11 @@ impl GroupLog {
         self.engine = Some(engine);
     }
 
+    /// Returns the engine that stores a data group's log.
+    pub(super) const fn engine(&self) -> Option<&Arc<dyn Engine>> {
+        self.engine.as_ref()
+    }
+
     pub(crate) fn last_entry_index(&self) -> u64 {
         self.last_position().index
     }

@@ -77,6 +77,11 @@ impl Proposer<'_> {
         self.group.queue.push(op);
     }
 
+    /// Queues the installation of the staged pages, unless one is on its way.
+    pub(crate) fn install_pages(&mut self) {
+        self.group.enqueue_install();
+    }
+
     /// Queues a change to the cluster metadata, to be proposed to the control group in the next
     /// event loop turn.
     pub(crate) fn enqueue_control(&mut self, command: ControlCommand) {

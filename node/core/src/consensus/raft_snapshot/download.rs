@@ -4,10 +4,14 @@ use bytes::Bytes;
 use meridian_storage::Read;
 use raft::eraftpb::Message;
 
+use super::snapshot_load::SnapshotLoad;
 use super::staged_pages::StagedPages;
+use crate::api::packed_records::PackedRecords;
 use crate::api::peer_message::{PeerMessage, RaftSnapshotMessage};
+use crate::api::restart_reason::RestartReason;
 use crate::error::Error;
 use crate::ids::{GroupId, NodeId, ReplicaId};
+use crate::limits::WAITING_PAGES_MAX;
 use crate::time::Now;
 
 /// Time after which a page request without a response is sent again.
@@ -33,8 +37,10 @@ pub(super) struct IncomingSnapshot {
     retry_at_ns: u64,
     /// The end of a pause in which no pages are requested or written.
     pub(super) paused_until_ns: Option<u64>,
-    /// The records that were received and not yet written.
-    pub(super) records: Vec<(Bytes, Bytes)>,
+    /// The pages that were received and not yet written.
+    pub(super) pages: Vec<PackedRecords>,
+    /// The load that stores the pages of a replica without a state, until it has stored the last.
+    pub(super) load: Option<SnapshotLoad>,
     /// Whether the staged pages belong to this snapshot.
     pub(super) owns_staged: bool,
     /// Whether the replica's old state is erased.
@@ -53,6 +59,8 @@ pub(crate) struct SnapshotDownload {
     /// Whether a complete state was erased before the last page arrived, for lack of disk space, and
     /// is not replaced yet.
     pub(in crate::consensus) has_erased_early: bool,
+    /// Why the previous download was not enough, if the replica needs another before it applies an entry.
+    pub(in crate::consensus) restart_reason: Option<RestartReason>,
 }
 
 impl SnapshotDownload {
@@ -68,7 +76,7 @@ impl SnapshotDownload {
         Ok(Self {
             receiver,
             staged,
-            has_erased_early: false,
+            ..Self::default()
         })
     }
 
@@ -84,6 +92,10 @@ impl SnapshotDownload {
         if let Some(receiver) = &mut self.receiver {
             receiver.message = None;
         }
+    }
+
+    pub(super) fn abandon(&mut self, reason: RestartReason) {
+        (self.receiver, self.restart_reason) = (None, Some(reason));
     }
 
     /// Ends a pause that is over by `now`. Returns whether there was one.
@@ -115,12 +127,13 @@ impl SnapshotDownload {
     ) -> Option<(NodeId, PeerMessage)> {
         let receiver = self.receiver.as_mut()?;
         let leader = ReplicaId(receiver.message.as_ref()?.from).node();
-        let is_paused = receiver.paused_until_ns.is_some() && !receiver.done;
+        let is_full = receiver.pages.len() >= WAITING_PAGES_MAX;
+        let is_paused = (is_full || receiver.paused_until_ns.is_some()) && !receiver.done;
         if is_paused || now.mono_ns < receiver.retry_at_ns {
             return None;
         }
         if receiver.attempts >= PAGE_ATTEMPTS_MAX && !receiver.done {
-            self.receiver = None;
+            self.abandon(RestartReason::NoResponse);
             return None;
         }
 
@@ -148,22 +161,25 @@ impl SnapshotDownload {
                 after,
                 records,
                 done,
+                ..
             } => {
                 if receiver.snapshot != snapshot || receiver.after != after {
                     return None;
                 }
-                if let Some((last, _)) = records.last() {
-                    receiver.after = last.clone();
+                if let Some(last) = records.records().last() {
+                    // A malformed page is requested again, like a lost one.
+                    receiver.after = Bytes::copy_from_slice(last.ok()?.0);
                 }
-                receiver.records.extend(records);
+                receiver.pages.push(records);
                 receiver.done = done;
                 receiver.attempts = 0;
                 receiver.retry_at_ns = if done { now.after_ms(PAGE_RETRY_MS) } else { 0 };
                 self.request_page(group, now)
             }
             RaftSnapshotMessage::Lost { snapshot } => {
-                self.receiver
-                    .take_if(|receiver| receiver.snapshot == snapshot);
+                if receiver.snapshot == snapshot {
+                    self.abandon(RestartReason::ViewLost);
+                }
                 None
             }
             RaftSnapshotMessage::Fetch { .. } => None,
@@ -175,10 +191,31 @@ impl SnapshotDownload {
         let has_staged = !self.staged.is_empty();
         self.receiver.as_ref().map_or(has_staged, |receiver| {
             receiver.paused_until_ns.is_none()
+                && !self.is_loading()
                 && (receiver.done
-                    || !receiver.records.is_empty()
+                    || !receiver.pages.is_empty()
                     || (receiver.is_erased && has_staged))
         })
+    }
+
+    /// Whether pages are being stored in the background.
+    pub(in crate::consensus) fn is_loading(&self) -> bool {
+        let load = self
+            .receiver
+            .as_ref()
+            .and_then(|receiver| receiver.load.as_ref());
+        load.is_some_and(SnapshotLoad::is_busy)
+    }
+
+    /// Notices if those pages have been stored.
+    pub(in crate::consensus) fn poll_load(&mut self) {
+        if let Some(load) = self
+            .receiver
+            .as_mut()
+            .and_then(|receiver| receiver.load.as_mut())
+        {
+            load.poll();
+        }
     }
 
     /// Whether the storage batch that is being written completes the installation.

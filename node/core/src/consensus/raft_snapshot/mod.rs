@@ -5,6 +5,7 @@
 //! * `page_window`: the leader keeps several pages in flight.
 //! * `download`: the follower fetches the pages.
 //! * `staged_pages`: the follower stores them beside its old state.
+//! * `snapshot_load`: a follower without a state stores them as tables.
 //! * `receive`: the follower replaces its state with them.
 //!
 //! Raft snapshots are unrelated to the `snapshot` replication mode, which is implemented in
@@ -15,4 +16,5 @@ mod page_reads;
 mod page_window;
 mod receive;
 pub(crate) mod send;
+mod snapshot_load;
 pub(crate) mod staged_pages;

@@ -5,31 +5,26 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 use meridian_storage::View;
 
+use crate::api::packed_records::{PackedRecords, RecordPacker};
 use crate::error::Error;
 use crate::ids::GroupId;
-use crate::store::keys;
+use crate::store::keys::{self, RecordKind};
+use crate::store::record;
 
 /// The records that follow the key `after`.
 pub(super) struct Page {
     pub(super) after: Bytes,
-    pub(super) records: Vec<(Bytes, Bytes)>,
-    pub(super) bytes: usize,
-    /// Whether the page ends the snapshot.
-    pub(super) done: bool,
-}
-
-impl Page {
-    /// Returns the key after which the next page starts, if there is one.
-    pub(super) fn end(&self) -> Option<Bytes> {
-        let last = self.records.last().filter(|_| !self.done);
-        last.map(|(key, _)| key.clone())
-    }
+    pub(super) records: PackedRecords,
+    /// The last key, unless the page ends the snapshot.
+    pub(super) end: Option<Bytes>,
 }
 
 /// The state of one group at one time.
 pub(super) struct PageSource {
     pub(super) group: GroupId,
     pub(super) view: Box<dyn View>,
+    /// The last log entry whose records belong to the state.
+    pub(super) applied: u64,
     pub(super) page_bytes: usize,
 }
 
@@ -39,24 +34,28 @@ impl PageSource {
         let (mut pages, mut next) = (Vec::new(), Some(after));
         while let Some(after) = next.filter(|_| pages.len() < count) {
             let page = self.read_page(after)?;
-            next = page.end();
             pages.push(page);
+            next = pages.last().and_then(|page| page.end.clone());
         }
         Ok(pages)
     }
 
     fn read_page(&self, after: Bytes) -> Result<Page, Error> {
-        let mut records = Vec::new();
-        let mut bytes = 0_usize;
-        let mut done = true;
+        let (mut records, mut last_key) = (RecordPacker::default(), Vec::new());
+        let (mut bytes, mut done) = (0_usize, true);
         for (start, to) in ranges_after(self.group, &after) {
+            let kind = start.first().copied().and_then(RecordKind::from_number);
+            let is_loaded = matches!(kind, Some(RecordKind::Version | RecordKind::Expiry));
             self.view.scan(&start, &to, &mut |key, value| {
                 if bytes >= self.page_bytes {
                     done = false;
                     return ControlFlow::Break(());
                 }
-                bytes = bytes.saturating_add(key.len()).saturating_add(value.len());
-                records.push((Bytes::copy_from_slice(key), Bytes::copy_from_slice(value)));
+                if !is_loaded || !record::is_ahead_of(value, self.applied) {
+                    bytes = bytes.saturating_add(key.len()).saturating_add(value.len());
+                    records.push(key, value);
+                    key.clone_into(&mut last_key);
+                }
                 ControlFlow::Continue(())
             })?;
             if !done {
@@ -65,9 +64,8 @@ impl PageSource {
         }
         Ok(Page {
             after,
-            records,
-            bytes,
-            done,
+            records: records.finish(),
+            end: (!done).then(|| last_key.into()),
         })
     }
 }

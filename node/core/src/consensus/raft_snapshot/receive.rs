@@ -9,22 +9,31 @@
 //! From then on the stored Raft state has the flag `installing`. A replica with this flag applies and
 //! serves nothing, even after a restart, until a Raft snapshot is complete.
 //!
+//! A follower without a complete state stores all pages but the first with a load (`snapshot_load`).
+//!
 //! Crash points:
 //! * Before the old state is erased: it stays valid, and the staged pages are discarded.
 //! * After that, with pages missing: the snapshot is requested again.
 //! * After that, with all pages stored: the installation resumes without the leader.
 //! * After the last page is installed: the state is ahead of the log, which Raft corrects.
 
+use std::ops::ControlFlow;
+
 use bytes::Bytes;
+use meridian_storage::Read as _;
 use raft::ProgressState;
 use raft::SnapshotStatus;
 use raft::eraftpb::Message;
 
 use super::download::IncomingSnapshot;
-use crate::api::inputs_outputs::Outputs;
+use super::snapshot_load::{SnapshotLoad, visit_records};
+use crate::api::inputs_outputs::{OperatorNotice, Outputs};
+use crate::api::packed_records::PackedRecords;
 use crate::api::peer_message::PeerMessage;
+use crate::api::restart_reason::RestartReason;
 use crate::catalog::feature_level::FeatureLevel;
 use crate::consensus::log::is_member;
+use crate::consensus::page_install::PageInstall;
 use crate::consensus::witness::is_parked;
 use crate::consensus::{Group, StateMachine, ignore_raft_error};
 use crate::error::Error;
@@ -144,6 +153,15 @@ impl Group {
         }
 
         Mark::SnapshotOffered.reach();
+        if let Some(earlier) = &self.download.receiver {
+            let is_same_leader =
+                earlier.message.as_ref().map(|earlier| earlier.term) == Some(message.term);
+            self.download.abandon(if is_same_leader {
+                RestartReason::ViewLost
+            } else {
+                RestartReason::LeaderChanged
+            });
+        }
         self.download.receiver = Some(IncomingSnapshot::new(message, snapshot));
         self.download.request_page(self.id, now)
     }
@@ -164,13 +182,21 @@ impl Group {
         };
         if !std::mem::replace(&mut receiver.owns_staged, true) {
             download.staged.discard(id, work);
+            let restarted = |reason| OperatorNotice::CopyRestarted { group: id, reason };
+            out.notices
+                .extend(download.restart_reason.take().map(restarted));
         }
-        let records = std::mem::take(&mut receiver.records);
-        check_keys(id, &records)?;
+        let pages = std::mem::take(&mut receiver.pages);
         if node.engine.stats()?.is_compaction_behind {
             receiver.paused_until_ns = Some(node.now.after_ms(SNAPSHOT_PAUSE_MS));
         }
 
+        if receiver.load.is_some() {
+            self.load_pages(node, pages, work, out);
+            return Ok(());
+        }
+
+        let records = unpack(id, &pages)?;
         if !receiver.is_erased {
             let keeps_state = is_complete
                 && !receiver.done
@@ -182,8 +208,10 @@ impl Group {
                 return Ok(());
             }
 
-            for (from, to) in keys::group_state_ranges(id) {
-                work.delete_range(from, to);
+            self.page_install = PageInstall::Idle;
+            erase_state(id, is_complete, work);
+            if !is_complete && !receiver.done && id != GroupId::CONTROL {
+                receiver.load = Some(SnapshotLoad::new(node));
             }
             Mark::SnapshotErasing.reach();
             Mark::SnapshotErasingEarly.reach_if(keeps_state);
@@ -196,6 +224,36 @@ impl Group {
         }
         self.install_staged_page(work, out);
         Ok(())
+    }
+
+    /// Passes pages to the load, and completes the installation once it has stored the last one. If the load
+    /// fails, the replica needs another snapshot.
+    fn load_pages(
+        &mut self,
+        node: &NodeContext,
+        pages: Vec<PackedRecords>,
+        work: &mut WriteWorkspace<'_>,
+        out: &mut Outputs,
+    ) {
+        let Some(IncomingSnapshot { load, done, .. }) = &mut self.download.receiver else {
+            return;
+        };
+        let is_early = *done && node.config.injected_bugs.open_before_load_finishes.is_on();
+        let stored = load.as_mut().filter(|_| !is_early);
+        match stored.map_or(Ok(true), |load| load.store(self.id, pages, *done)) {
+            Ok(true) => {
+                *load = None;
+                self.install_staged_page(work, out);
+            }
+            Ok(false) => out
+                .messages
+                .extend(self.download.request_page(self.id, node.now)),
+            Err(Error::DiskFull) => self.download.abandon(RestartReason::DiskFull),
+            Err(error) => {
+                out.report_read_error(&error);
+                self.download.abandon(RestartReason::Failed);
+            }
+        }
     }
 
     /// Abandons a download that would roll the state back, because entries that were appended meanwhile
@@ -219,7 +277,7 @@ impl Group {
         let download = &mut self.download;
         if let Err(error) = download.staged.install_next(self.id, work) {
             out.report_read_error(&error);
-            download.receiver = None;
+            download.abandon(RestartReason::Failed);
             download.staged.discard(self.id, work);
         }
 
@@ -253,6 +311,7 @@ impl Group {
         Mark::SnapshotInstalled.reach();
         self.machine = machine;
         self.download.has_erased_early = false;
+        self.download.restart_reason = Some(RestartReason::LogTrimmed);
         self.damage.end_stall();
         // Raft rejects the message if a newer term has begun. The new leader then finds the end of
         // this log by itself.
@@ -282,19 +341,31 @@ impl Group {
     }
 }
 
-fn check_keys(group: GroupId, records: &[(Bytes, Bytes)]) -> Result<(), Error> {
-    let ranges = keys::group_state_ranges(group);
-    let is_own = |key: &[u8]| {
-        let mut ranges = ranges.iter();
-        ranges.any(|(from, to)| from.as_slice() <= key && key < to.as_slice())
-    };
-    if records.iter().all(|(key, _)| is_own(key)) {
-        return Ok(());
-    }
+/// Returns the records of `pages`, for a batch.
+fn unpack(group: GroupId, pages: &[PackedRecords]) -> Result<Vec<(Bytes, Bytes)>, Error> {
+    let mut records = Vec::new();
+    visit_records(group, pages, |key, record| {
+        records.push((Bytes::copy_from_slice(key), Bytes::copy_from_slice(record)));
+        Ok(())
+    })?;
+    Ok(records)
+}
 
-    Err(Error::Corruption {
-        detail: format!(
-            "a Raft snapshot of group {group} contains a key that does not belong to the group"
-        ),
-    })
+/// Erases a group's state. A replica without a complete one skips the empty ranges, because a deletion would
+/// keep tables out of the engine's last level too.
+fn erase_state(group: GroupId, is_complete: bool, work: &mut WriteWorkspace<'_>) {
+    for (from, to) in keys::group_state_ranges(group) {
+        let mut is_empty = !is_complete;
+        if is_empty {
+            let scanned = work.scan_partial(&from, &to, &mut |_, _, _| {
+                is_empty = false;
+                ControlFlow::Break(())
+            });
+            // Erasing a range also removes its damage.
+            is_empty &= scanned.is_ok();
+        }
+        if !is_empty {
+            work.delete_range(from, to);
+        }
+    }
 }

@@ -13,6 +13,7 @@ use super::page_reads::{Page, PageSource, ranges_after};
 use super::page_window::PageWindow;
 use crate::api::catch_up::{CatchUp, CatchUpMethod, CatchUpTarget, CopyPosition};
 use crate::api::peer_message::{PeerMessage, RaftSnapshotMessage};
+use crate::catalog::feature_level::FeatureLevel;
 use crate::consensus::Group;
 use crate::error::Error;
 use crate::ids::{GroupId, NodeId};
@@ -92,8 +93,8 @@ impl OutgoingSnapshot {
                 break;
             };
             for page in pages? {
-                window.record_sent(page.end(), page.bytes.saturating_as::<u64>());
-                self.is_fully_sent |= page.done;
+                window.record_sent(page.end.clone(), page.records.len().saturating_as::<u64>());
+                self.is_fully_sent |= page.end.is_none();
                 ready.push(page);
             }
         }
@@ -178,6 +179,11 @@ impl SnapshotSenders {
             source: Arc::new(PageSource {
                 group: group.id,
                 view,
+                applied: if node.config.injected_bugs.snapshot_includes_load.is_on() {
+                    u64::MAX
+                } else {
+                    group.machine.applied()
+                },
                 page_bytes: node.config.bounds.snapshot_page_bytes,
             }),
             is_offered: true,
@@ -316,7 +322,8 @@ impl SnapshotSenders {
                     snapshot,
                     after: page.after,
                     records: page.records,
-                    done: page.done,
+                    is_packed: node.catalog.level >= FeatureLevel::BULK_PAGES,
+                    done: page.end.is_none(),
                 });
             }
             return false;

@@ -16,6 +16,7 @@ use raft::eraftpb::EntryType;
 use crate::api::request::Read;
 use crate::consensus::group_events::GroupEvent;
 use crate::consensus::group_turn::{PendingTurn, TurnContext};
+use crate::consensus::page_install::PageInstall;
 use crate::consensus::{Group, StateMachine};
 use crate::error::Error;
 use crate::ids::RequestId;
@@ -94,7 +95,9 @@ impl Group {
         let Err(error) = self.apply_committed(context, turn) else {
             return Ok(());
         };
-        let can_recover = context.work.has_read_damage() && !self.is_only_voter();
+        let is_damage =
+            context.work.has_read_damage() || matches!(self.page_install, PageInstall::Damaged);
+        let can_recover = is_damage && !self.is_only_voter();
         let Some(injected_bugs) = self
             .shard()
             .map(Shard::injected_bugs)

@@ -37,7 +37,8 @@ fn replica_after_last_page() -> TestReplica {
     let page = RaftSnapshotMessage::Page {
         snapshot: 7,
         after: bytes::Bytes::new(),
-        records: Vec::new(),
+        records: crate::api::packed_records::PackedRecords::default(),
+        is_packed: true,
         done: true,
     };
     replica

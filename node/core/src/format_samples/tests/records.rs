@@ -239,6 +239,7 @@ fn shard_meta_at(level: FeatureLevel) -> ShardMeta {
     }
     if level >= FeatureLevel::VISIBLE_BYTES {
         (meta.visible_bytes, meta.loser_bytes) = generate(130);
+        (meta.staged, meta.inexact_hashes_before_ms) = generate(131);
     }
     meta
 }
@@ -387,6 +388,13 @@ fn trimmed_writes(records: &mut Records) {
         vec![(Bytes::from(KEY), Bytes::from("v"))],
         |page| keys::StagedSnapshotKey::encode_record(page),
         |key, bytes| keys::StagedSnapshotKey::decode_record(key, bytes),
+    );
+    records.record(
+        "StagedPage",
+        &keys::StagedPageKey::encode(SHARD, 7),
+        [(KEY, "set")].into_iter().collect(),
+        |page| keys::StagedPageKey::encode_record(HEADER, page),
+        keys::StagedPageKey::decode_record,
     );
 }
 

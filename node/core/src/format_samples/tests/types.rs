@@ -89,6 +89,7 @@ fn check_other_enums(file: &mut SampleFile) {
         format::response::WireResponse<'static>,
         log::command::BackupEvent,
         log::command::Op,
+        log::command::PageOrigin,
         log::command::ZoneFenceStage,
         meridian_causal::CollectionKind,
         meridian_causal::Content,

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::api::alter_handover::AdoptHandoverOp;
 use crate::api::lease::{AcquireLeaseOp, LeaseRef};
+use crate::api::packed_records::PackedRecords;
 use crate::api::request::Write;
 use crate::api::stored_reads::ParticipantReads;
 use crate::api::transaction::TransactionId;
@@ -122,6 +123,8 @@ impl Op {
             Self::AntiEntropyJoin { .. }
                 | Self::AntiEntropyJoinAt(_)
                 | Self::AntiEntropyCopy(_)
+                | Self::StagePage(_)
+                | Self::InstallPages
                 | Self::AntiEntropyOpIds { .. }
                 | Self::AntiEntropyEnd { .. }
         )
@@ -377,6 +380,38 @@ pub enum Op {
     RemoveStrandedTombstones {
         /// The key and the dot of each tombstone.
         tombstones: Vec<(Bytes, Dot)>,
+    },
+    /// Stores a page of keys, which has no effect until [`Op::InstallPages`]. Requires feature level
+    /// `BULK_PAGES`.
+    StagePage(Box<StagePageOp>),
+    /// Adds the keys of the staged pages to the shard. It is alone in its entry, which a replica applies
+    /// only after it has loaded those keys in the background. Requires feature level `BULK_PAGES`.
+    InstallPages,
+}
+
+/// A page of a bulk copy (`shard::staged_pages`).
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct StagePageOp {
+    /// The copy that the page belongs to.
+    pub origin: PageOrigin,
+    /// Keys with their encoded sibling sets, sorted by key.
+    pub records: PackedRecords,
+}
+
+/// The source of a staged page.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum PageOrigin {
+    /// The anti-entropy round with this snapshot.
+    Round(VersionVector),
+    /// The sorted stream of a restore. The fields are those of its
+    /// [`RestorePage`](crate::api::backup::RestorePage).
+    Restore {
+        /// Identifies the stream.
+        nonce: u64,
+        /// The number of the first key.
+        first: u64,
+        /// The last dot of each incarnation in the page.
+        through: VersionVector,
     },
 }
 

@@ -31,6 +31,7 @@ impl Op {
                 operations,
                 ..
             } => op_ids_bytes(snapshot, operations),
+            Self::StagePage(op) => op.records.len(),
             Self::TrimOutbox { through } | Self::SetPromotionBase { base: through } => {
                 through.len() * DOT_BYTES
             }
@@ -56,6 +57,7 @@ impl Op {
             | Self::Backup(_)
             | Self::SetConflictPolicy(_)
             | Self::MarkOpIdsLost { .. }
+            | Self::InstallPages
             | Self::CountLiveBytes
             | Self::Fence { .. }
             | Self::Resolve(_) => 0,

@@ -22,7 +22,20 @@ impl MirrorShard {
         place: ShardPrefix,
         work: &mut WriteWorkspace<'_>,
     ) -> Result<Option<MirrorShardRecord>, Error> {
-        let first = self.newest().map_or(0, |complete| complete.generation) + 1;
+        let Some(first) = self.newest().map(|complete| complete.generation + 1) else {
+            // A first generation does not list all of its keys.
+            for (from, to) in [
+                MirrorVersionKey::all(place),
+                MirrorChangeKey::range(place, 0, u64::MAX),
+            ] {
+                work.delete_range(from, to);
+            }
+            return Ok(Some(MirrorShardRecord {
+                partial: None,
+                ..self.state.clone()
+            }));
+        };
+
         let changes = self.rollback.take(work, place, (first, u64::MAX))?;
         for (stored, generation, key) in &changes {
             work.delete(MirrorVersionKey::encode(place, key, *generation));

@@ -6,9 +6,11 @@
 //! new one starts. `fetch` requests the pages, `write` stores them, and `gc` removes data that is
 //! no longer needed. `partner` and `partner_pages` copy generations between the shard's two replicas.
 //!
-//! Invariant: `state` equals the state in the store. It changes only after a batch is written.
+//! Invariant: `state` equals the state in the store, except that a `first_copy` is ahead of its last
+//! checkpoint. It changes only after a batch is written.
 
 mod fetch;
+mod first_copy;
 mod gc;
 mod gc_delay;
 mod obsolete_versions;
@@ -22,6 +24,7 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 
 pub(super) use fetch::PageSource;
+use first_copy::FirstCopy;
 use gc_delay::GcDelay;
 use partner::PartnerState;
 use sweep_cursor::SweepCursor;
@@ -32,6 +35,7 @@ use super::promotion_freeze::is_frozen;
 use super::{Mirrors, StorageKeyRange};
 use crate::api::internal_requests::InternalResponse;
 use crate::api::mirror::{MirrorPage, MirrorReceiveOrder, ShardMirrorReport};
+use crate::catalog::feature_level::FeatureLevel;
 use crate::catalog::mirror_placement::{has_mirror, mirror_replicas, zones_to_mirror};
 use crate::error::Error;
 use crate::ids::{KeyspaceId, ShardId};
@@ -53,6 +57,7 @@ const MOVED_SHARD_GRACE_MS: u64 = 5_000;
 
 /// The state of one shard that this core mirrors.
 #[derive(Default)]
+#[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
 pub(super) struct MirrorShard {
     state: MirrorShardRecord,
     /// The snapshot that the mirror's coordinator has ordered this shard to receive, with the
@@ -85,6 +90,9 @@ pub(super) struct MirrorShard {
     partner: PartnerState,
     /// In a zone with standby replicas, the delay with which old generations are dropped.
     gc_delay: Option<GcDelay>,
+    /// Whether the feature level allows a first generation without a complete list of its changes.
+    skips_first_changes: bool,
+    first_copy: Option<FirstCopy>,
     sweep: SweepCursor,
     rollback: SweepCursor,
     /// When this node noticed that the shard has moved to another node.
@@ -179,7 +187,11 @@ impl MirrorShard {
     }
 
     fn is_idle(&self) -> bool {
-        !self.is_fetching && self.page.is_none() && self.writing.is_none()
+        let awaits_checkpoint = self
+            .first_copy
+            .as_ref()
+            .is_some_and(FirstCopy::awaits_checkpoint);
+        !self.is_fetching && self.page.is_none() && self.writing.is_none() && !awaits_checkpoint
     }
 
     pub(super) fn advance_current(&mut self, current: u64) {
@@ -318,25 +330,33 @@ impl Mirrors {
                 keyspace: *keyspace,
                 shard: *shard,
             };
-            let page = mirror.page.take();
-            let is_copying = page.as_ref().is_some_and(|received| received.page.full);
+            let is_copying = mirror
+                .page
+                .as_ref()
+                .is_some_and(|received| received.page.full);
             if is_copying && node.engine.stats()?.is_compaction_behind {
                 mirror.retry_ns = node.now.after_ms(SNAPSHOT_PAUSE_MS);
             }
 
             let found = node.catalog.keyspaces.get(keyspace);
             mirror.keeps_tombstones = found.is_some_and(|found| found.predecessor.is_some());
-            let written = mirror.write_turn(place, page, work)?;
+            mirror.skips_first_changes = node.catalog.level >= FeatureLevel::BULK_PAGES;
+            let written = mirror.write_or_load(node, place, work)?;
             if let Some(state) = &written {
                 sync |= state.complete.last() != mirror.newest();
-                work.put(
-                    MirrorShardKey::encode(place),
-                    MirrorShardKey::encode_record(state),
-                );
             }
             mirror.writing = written;
         }
         Ok(sync)
+    }
+
+    /// Returns whether a shard waits for a load, which the next turn polls.
+    pub(crate) fn is_loading(&self) -> bool {
+        let mut copies = self
+            .shards
+            .values()
+            .filter_map(|mirror| mirror.first_copy.as_ref());
+        copies.any(FirstCopy::is_busy)
     }
 
     /// Updates the mirrored shards' in-memory state after their writes have reached the store.

@@ -82,7 +82,7 @@ impl<'c> ObsoleteVersions<'c> {
 
 /// Returns whether reads would give a different result without this record. Apart from live data,
 /// that is true of a clear, and of a map's expiry record whose time has passed, because they hide fields.
-fn affects_reads(name: &[u8], stored: &[u8], record: &[u8]) -> Result<bool, Error> {
+pub(super) fn affects_reads(name: &[u8], stored: &[u8], record: &[u8]) -> Result<bool, Error> {
     let (_, set) = VersionKey::decode_borrowed(stored, record)?;
     let hides_fields =
         parent_key(name) != name && (set.expiry_cutoff_ms() > 0 || set.clears().next().is_some());

@@ -9,16 +9,20 @@ use bytes::Bytes;
 use meridian_causal::SiblingSet;
 use meridian_storage::TolerantRead;
 
+use super::first_copy::FirstCopy;
+use super::obsolete_versions::affects_reads;
 use super::sweep_cursor::SweepCursor;
 use super::{MirrorShard, ReceivedPage};
 use crate::api::mirror::MirrorPage;
 use crate::error::Error;
+use crate::limits::SNAPSHOT_PAUSE_MS;
 use crate::mirror::codec::KeyedRecords;
 use crate::mirror::reads::MirrorGenerationReader;
+use crate::node_context::NodeContext;
 use crate::shard::records::versions;
 use crate::store::keys::{
-    CompleteGeneration, MirrorChangeKey, MirrorShardRecord, MirrorVersionKey, PartialGeneration,
-    ShardPrefix, VersionKey,
+    CompleteGeneration, MirrorChangeKey, MirrorShardKey, MirrorShardRecord, MirrorVersionKey,
+    PartialGeneration, ShardPrefix, VersionKey,
 };
 use crate::store::record::RecordHeader;
 use crate::store::write_workspace::WriteWorkspace;
@@ -33,24 +37,103 @@ impl MirrorShard {
         page: Option<ReceivedPage>,
         work: &mut WriteWorkspace<'_>,
     ) -> Result<Option<MirrorShardRecord>, Error> {
-        match page {
-            Some(page) => {
-                self.rollback = SweepCursor::default();
-                self.write_page(place, page, work)
+        let Some(page) = page else {
+            return if self.has_stale_partial() {
+                self.roll_back_partial(place, work)
+            } else {
+                self.collect_garbage(place, work)
+            };
+        };
+
+        self.rollback = SweepCursor::default();
+        let Some(page) = self.prepare_page(place, page, work)? else {
+            return Ok(None);
+        };
+        let is_unlisted = self.skips_first_changes && self.newest().is_none();
+        for (key, record) in page.records {
+            if let Some((key, change)) =
+                change_record(place, page.generation, &key, &record, is_unlisted)
+            {
+                work.put(key, change);
             }
-            None if self.has_stale_partial() => self.roll_back_partial(place, work),
-            None => self.collect_garbage(place, work),
+            work.put(
+                MirrorVersionKey::encode(place, &key, page.generation),
+                record,
+            );
         }
+        Ok(Some(page.state))
     }
 
-    /// Writes a page on top of the snapshots that the shard has already stored. Writing the same
-    /// page twice has the same effect as writing it once.
-    fn write_page(
+    /// Like [`MirrorShard::write_turn`], but loads the received page if it continues the shard's first
+    /// generation. Adds the state that the store must have to the batch too.
+    pub(super) fn write_or_load(
+        &mut self,
+        node: &NodeContext,
+        place: ShardPrefix,
+        work: &mut WriteWorkspace<'_>,
+    ) -> Result<Option<MirrorShardRecord>, Error> {
+        let is_continued = self.newest().is_none() && self.state.partial.is_some();
+        let written = if is_continued && self.skips_first_changes && !self.has_stale_partial() {
+            self.continue_first_copy(node, place, work)?
+        } else {
+            self.first_copy = None;
+            let page = self.page.take();
+            self.write_turn(place, page, work)?
+        };
+
+        if let Some(state) = &written {
+            let stored = self.first_copy.as_ref().map_or(state, |copy| &copy.stored);
+            work.put(
+                MirrorShardKey::encode(place),
+                MirrorShardKey::encode_record(stored),
+            );
+        }
+        Ok(written)
+    }
+
+    fn continue_first_copy(
+        &mut self,
+        node: &NodeContext,
+        place: ShardPrefix,
+        work: &WriteWorkspace<'_>,
+    ) -> Result<Option<MirrorShardRecord>, Error> {
+        if let Some(copy) = &mut self.first_copy {
+            // The node reports a full disk by itself.
+            let polled = Some(copy.poll()).filter(|polled| !matches!(polled, Err(Error::DiskFull)));
+            match polled.and_then(|polled| node.ok_or_report(polled)) {
+                Some(None) if copy.is_busy() => return Ok(None),
+                Some(None) => {}
+                Some(Some(checkpoint)) => {
+                    self.first_copy = None;
+                    return Ok(Some(checkpoint));
+                }
+                None => {
+                    self.retry_ns = node.now.after_ms(SNAPSHOT_PAUSE_MS);
+                    return Ok(self.first_copy.take().map(|copy| copy.stored));
+                }
+            }
+        }
+
+        let page = self
+            .page
+            .take()
+            .map(|page| self.prepare_page(place, page, work));
+        let Some(page) = page.transpose()?.flatten() else {
+            return Ok(None);
+        };
+        let begin = || FirstCopy::new(node, self.state.clone());
+        let copy = self.first_copy.get_or_insert_with(begin);
+        Ok(copy.store(node, (place, page.generation), page.records, page.state))
+    }
+
+    /// Returns what a page adds to the snapshots that the shard has already stored, or `None` if it is not
+    /// the next page.
+    fn prepare_page(
         &self,
         place: ShardPrefix,
         ReceivedPage { page, records }: ReceivedPage,
-        work: &mut WriteWorkspace<'_>,
-    ) -> Result<Option<MirrorShardRecord>, Error> {
+        work: &WriteWorkspace<'_>,
+    ) -> Result<Option<PreparedPage>, Error> {
         let Some(order) = self.pending_order() else {
             return Ok(None);
         };
@@ -69,20 +152,15 @@ impl MirrorShard {
         let generation = partial.generation;
         // Validate the entire page before writing any of it. Nothing would track a partly written
         // invalid page, so it would never be rolled back.
-        let Some(copied) = self.read_equal_ranges(&page, work)? else {
+        let Some(mut versions) = self.read_equal_ranges(&page, work)? else {
             return Ok(None);
         };
         if page.full {
-            self.mark_absent_keys(place, &page, &records, generation, work)?;
-        }
-        for (key, record) in copied {
-            put_version(place, generation, &key, record, work);
+            versions.splice(..0, self.absent_keys(place, &page, &records, work)?);
         }
         partial.bytes += page.shipped_bytes().saturating_as::<u64>();
-        for (key, record) in records {
-            put_version(place, generation, &key, record, work);
-            partial.keys += 1;
-        }
+        partial.keys += records.len().saturating_as::<u64>();
+        versions.extend(records);
         if let Some(next) = page.next {
             partial.from = next;
             state.partial = Some(partial);
@@ -98,7 +176,11 @@ impl MirrorShard {
                 keys: partial.keys,
             });
         }
-        Ok(Some(state))
+        Ok(Some(PreparedPage {
+            generation,
+            records: versions,
+            state,
+        }))
     }
 
     /// Reads from local data the key ranges that the home zone omitted from the page because their
@@ -125,22 +207,21 @@ impl MirrorShard {
         Ok(Some(all))
     }
 
-    /// For a page that is a full copy and not a delta, marks as absent every stored key in the
-    /// page's range that the page does not contain.
-    fn mark_absent_keys(
+    /// For a page that is a full copy and not a delta, returns a record that marks a key as absent for
+    /// every stored key in the page's range that the page does not contain.
+    fn absent_keys(
         &self,
         place: ShardPrefix,
         page: &MirrorPage,
         records: &KeyedRecords,
-        generation: u64,
-        work: &mut WriteWorkspace<'_>,
-    ) -> Result<(), Error> {
+        work: &WriteWorkspace<'_>,
+    ) -> Result<KeyedRecords, Error> {
         let Some(base) = self.newest() else {
-            return Ok(());
+            return Ok(KeyedRecords::new());
         };
         let present: BTreeSet<&[u8]> = records.iter().map(|(key, _)| key.as_ref()).collect();
         let mut removed: Vec<Vec<u8>> = Vec::new();
-        let tolerant = TolerantRead(&*work);
+        let tolerant = TolerantRead(work);
         let previous = MirrorGenerationReader::new(&tolerant, base.generation);
         let range = (page.from.as_ref(), page.next.as_deref());
         versions::scan(&previous, place, range, &mut |stored, _| {
@@ -155,23 +236,32 @@ impl MirrorShard {
             ..RecordHeader::default()
         };
         let absent = VersionKey::encode_record(header, &SiblingSet::new());
-        for key in removed {
-            put_version(place, generation, &key, absent.clone(), work);
-        }
-        Ok(())
+        let mark = |key: Vec<u8>| (key.into(), absent.clone());
+        Ok(removed.into_iter().map(mark).collect())
     }
 }
 
-fn put_version(
+/// The versions that a page adds to a generation, and the shard's state after it.
+struct PreparedPage {
+    generation: u64,
+    records: KeyedRecords,
+    state: MirrorShardRecord,
+}
+
+/// Returns the entry that lists a version among the changes of its generation.
+///
+/// A first generation that `is_unlisted` replaces no versions, and is rolled back as a whole. It lists only
+/// the records that garbage collection may remove.
+pub(super) fn change_record(
     place: ShardPrefix,
     generation: u64,
     key: &[u8],
-    record: Bytes,
-    work: &mut WriteWorkspace<'_>,
-) {
-    work.put(MirrorVersionKey::encode(place, key, generation), record);
-    work.put(
-        MirrorChangeKey::encode(place, generation, key),
-        MirrorChangeKey::encode_record(),
-    );
+    record: &[u8],
+    is_unlisted: bool,
+) -> Option<(Vec<u8>, Bytes)> {
+    let is_listed = !is_unlisted || affects_reads(key, key, record) != Ok(true);
+    is_listed.then(|| {
+        let store_key = MirrorChangeKey::encode(place, generation, key);
+        (store_key, MirrorChangeKey::encode_record())
+    })
 }

@@ -13,12 +13,13 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use meridian_causal::VersionVector;
 
+use crate::api::packed_records::PackedRecords;
 use crate::api::peer_message::RangeStates;
 use crate::limits::{
     ANTI_ENTROPY_BYTES_PER_RECORD, ANTI_ENTROPY_OP_IDS_PER_RECORD, ANTI_ENTROPY_QUEUE_RECORDS,
     ANTI_ENTROPY_WINDOW_RECORDS,
 };
-use crate::log::command::Op;
+use crate::log::command::{Op, PageOrigin, StagePageOp};
 use crate::replication::work_share::WorkShare;
 
 /// The operations of one round that have not been applied yet. Costs are measured in records.
@@ -29,6 +30,8 @@ pub(super) struct JoinQueue {
     /// The costs of the operations that have been proposed and not applied, oldest first.
     proposed: VecDeque<usize>,
     pub(super) share: WorkShare,
+    /// The size of the pages that were queued since the last operation that installs them.
+    staged_bytes: usize,
 }
 
 impl JoinQueue {
@@ -50,6 +53,26 @@ impl JoinQueue {
                 states: slice.to_vec(),
             };
             self.push(join, slice.len().max(1));
+        }
+    }
+
+    /// Queues a page of plain keys, and the installation of all such pages once they reach `table_bytes`.
+    ///
+    /// The other keys of its range must be queued already. Their join would delete installed keys.
+    pub(super) fn push_page(
+        &mut self,
+        snapshot: VersionVector,
+        records: PackedRecords,
+        table_bytes: usize,
+    ) {
+        if !records.is_empty() {
+            self.staged_bytes += records.len();
+            let origin = PageOrigin::Round(snapshot);
+            self.push(Op::StagePage(Box::new(StagePageOp { origin, records })), 1);
+        }
+        if self.staged_bytes >= table_bytes.max(1) {
+            self.staged_bytes = 0;
+            self.push(Op::InstallPages, ANTI_ENTROPY_WINDOW_RECORDS);
         }
     }
 

@@ -6,9 +6,11 @@
 //! records the rounds that have finished.
 
 mod completed_rounds;
+mod copy_sender;
 mod join_queue;
 mod range_queue;
 mod receiver;
 mod sender;
 
+pub(super) use copy_sender::NextPage;
 pub(super) use receiver::AntiEntropyReceiver;

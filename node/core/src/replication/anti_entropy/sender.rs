@@ -52,6 +52,24 @@ impl AntiEntropyView {
         })
     }
 
+    fn states(
+        &self,
+        group: GroupId,
+        session: u64,
+        from: Bytes,
+        to: &[u8],
+    ) -> Result<ReplicationMessage, Error> {
+        let bytes_max = ANTI_ENTROPY_STATES_BYTES_MAX;
+        let (states, to) =
+            anti_entropy::read_states(&*self.view, group, self.filter, &from, to, bytes_max)?;
+        Ok(ReplicationMessage::AntiEntropyStates {
+            session,
+            from,
+            to,
+            states,
+        })
+    }
+
     fn differences(
         &self,
         group: GroupId,
@@ -103,22 +121,16 @@ impl EffectSender {
                     view.differences(group, session, &ranges, share, omits_last)
                 })
             }
+            ReplicationMessage::AntiEntropyCopyKeys { session, from } => {
+                if let Some(view) = self.views.get_mut(&session) {
+                    view.request_page(proposer.id(), from, node, context);
+                    return self.send_copied_pages(proposer.id(), context);
+                }
+                Ok(ReplicationMessage::AntiEntropyLost { session })
+            }
             ReplicationMessage::AntiEntropyFetch { session, from, to } => {
                 self.with_view(proposer.id(), session, context.now, |group, view| {
-                    let (states, end) = anti_entropy::read_states(
-                        &*view.view,
-                        group,
-                        view.filter,
-                        &from,
-                        &to,
-                        ANTI_ENTROPY_STATES_BYTES_MAX,
-                    )?;
-                    Ok(ReplicationMessage::AntiEntropyStates {
-                        session,
-                        from,
-                        to: end,
-                        states,
-                    })
+                    view.states(group, session, from, &to)
                 })
             }
             ReplicationMessage::AntiEntropyFetchOpIds {
@@ -128,7 +140,8 @@ impl EffectSender {
             } => self.with_view(proposer.id(), session, context.now, |group, view| {
                 let request = (from.as_ref(), &received);
                 let limit = share.of(ANTI_ENTROPY_OP_IDS_MAX);
-                let page = anti_entropy::read_op_ids(&*view.view, group, request, limit)?;
+                let page =
+                    anti_entropy::read_op_ids(&*view.view, (group, view.filter), request, limit)?;
                 view.is_finished |= page.next.is_empty();
                 Ok(ReplicationMessage::AntiEntropyOpIds {
                     session,
@@ -147,6 +160,7 @@ impl EffectSender {
             | ReplicationMessage::AntiEntropyRanges { .. }
             | ReplicationMessage::AntiEntropyStates { .. }
             | ReplicationMessage::AntiEntropyDifferences { .. }
+            | ReplicationMessage::AntiEntropyCopied { .. }
             | ReplicationMessage::AntiEntropyLost { .. } => return,
         };
         match response {
@@ -182,7 +196,8 @@ impl EffectSender {
         }
         let view = context.engine.view().map_err(Error::from)?;
         let open = AntiEntropyView {
-            view,
+            view: view.into(),
+            next_page: None,
             snapshot: snapshot.clone(),
             filter: context.key_filter(proposer.id(), side),
             receiver: side,

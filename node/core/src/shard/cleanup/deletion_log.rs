@@ -74,6 +74,15 @@ impl Applier<'_, '_, '_> {
             self.meta.deletion_log.floor = self.header.index;
         }
 
+        if (FeatureLevel::MAPS..FeatureLevel::BULK_PAGES).contains(&self.meta.feature_level)
+            && level >= FeatureLevel::BULK_PAGES
+            && self.meta.op_count > 0
+        {
+            // Evicted op ids are below the floor, so it does not matter which of them the index has seen.
+            let newest_ms = self.op_index.stamp_ms_max.saturating_add(1);
+            self.meta.inexact_hashes_before_ms = newest_ms.max(self.meta.op_floor_ms);
+        }
+
         let had_transaction_log = self.meta.feature_level >= FeatureLevel::TRANSACTION_LOG;
         self.meta.feature_level = self.meta.feature_level.max(level);
         if !had_transaction_log || self.meta.feature_level >= FeatureLevel::VISIBLE_BYTES {

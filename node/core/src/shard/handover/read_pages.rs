@@ -61,7 +61,8 @@ pub(crate) fn read_page(read: &dyn Read, request: &HandoverRequest) -> Result<Ha
         },
         has_backlog,
         op_floor_ms: meta.op_floor_ms,
-        ops_lost_before_ms: meta.ops_lost_before_ms,
+        // A split may send a record with an inexact key hash to the wrong child.
+        ops_lost_before_ms: meta.ops_lost_before_ms.max(meta.inexact_hashes_before_ms),
         increment_floor_ms: meta.increment_floor_ms,
         last_token: leases::token_at(read, prefix, source.epoch, meta.last_fencing_token)?,
         operations: op_ids.operations,

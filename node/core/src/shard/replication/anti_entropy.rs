@@ -28,6 +28,7 @@ use crate::ids::GroupId;
 use crate::limits::{ANTI_ENTROPY_HASHED_BYTES_MAX, ANTI_ENTROPY_STATES_BYTES_MAX};
 use crate::shard::load_meta;
 use crate::shard::records::versions;
+use crate::shard::transactions::commit::is_transaction;
 use crate::store::keys::{
     LogEntryOpsKey, OpIdRecord, ShardPrefix, VersionKey, corruption_error, successor,
 };
@@ -178,17 +179,19 @@ pub struct OpIdPage {
 }
 
 /// Returns a page of the op ids and results of the writes that the requester's version vector
-/// `received` does not cover. At most `max_scanned` records are examined.
+/// `received` does not cover, and that `filter` accepts. At most `max_scanned` records are examined.
 ///
 /// `from` is empty for the first page, and otherwise the [`OpIdPage::next`] of the previous page.
 pub fn read_op_ids(
     read: &dyn Read,
-    group: GroupId,
+    (group, filter): (GroupId, KeyFilter),
     (from, received): (&[u8], &VersionVector),
     max_scanned: usize,
 ) -> Result<OpIdPage, Error> {
-    let is_missing =
-        |record: &OpIdRecord| record.dot.counter > received.get(record.dot.incarnation);
+    let is_missing = |record: &OpIdRecord| {
+        !received.covers(record.dot)
+            && filter.accepts_op_id(record.key_hash, is_transaction(record))
+    };
     read_op_ids_matching(
         read,
         group,

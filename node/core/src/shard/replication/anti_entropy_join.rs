@@ -15,6 +15,7 @@ use meridian_causal::{
 };
 use meridian_storage::TolerantRead;
 
+use crate::catalog::feature_level::FeatureLevel;
 use crate::catalog::key_hash;
 use crate::error::Error;
 use crate::log::command::AntiEntropyJoinAtOp;
@@ -29,6 +30,14 @@ use crate::store::meta::AntiEntropyState;
 pub(in crate::shard) struct JoinOptions {
     revive_after_ms: Option<u64>,
     skips_op_ids: bool,
+}
+
+impl JoinOptions {
+    /// The options for the keys of staged pages.
+    pub(in crate::shard) const COPY: Self = Self {
+        revive_after_ms: None,
+        skips_op_ids: true,
+    };
 }
 
 impl Applier<'_, '_, '_> {
@@ -47,6 +56,7 @@ impl Applier<'_, '_, '_> {
         if snapshot.get(own) > self.meta.received.get(own) || self.meta.is_zone_fenced(source) {
             return Ok(());
         }
+        self.discard_round_pages();
         self.meta.anti_entropy = Some(AntiEntropyState {
             source,
             snapshot: snapshot.clone(),
@@ -57,7 +67,7 @@ impl Applier<'_, '_, '_> {
         self.note_unlogged_writes(&self.meta.received.clone(), snapshot)
     }
 
-    fn is_current_round(&self, snapshot: &VersionVector) -> bool {
+    pub(in crate::shard) fn is_current_round(&self, snapshot: &VersionVector) -> bool {
         self.meta
             .anti_entropy
             .as_ref()
@@ -82,6 +92,7 @@ impl Applier<'_, '_, '_> {
             // range, so it is aborted.
             self.meta.anti_entropy = None;
             self.applied.anti_entropy_changed = true;
+            self.discard_round_pages();
             return Ok(());
         };
         let mut joins: BTreeMap<Bytes, SiblingSet> = self.local_keys_in(from, to)?;
@@ -151,7 +162,7 @@ impl Applier<'_, '_, '_> {
     }
 
     /// Joins the remote state of one key into the local state. Returns whether the key changed.
-    fn join_key(
+    pub(in crate::shard) fn join_key(
         &mut self,
         key: &[u8],
         mut state: LoadedKey,
@@ -201,9 +212,15 @@ impl Applier<'_, '_, '_> {
         self.store_key_state(key, state)?;
         let dots: Vec<Dot> = arrived.iter().map(|sibling| sibling.dot).collect();
         self.list_recovered_writes(key, &dots)?;
+
+        // After a disk loss, a retry of an older write gets `OUTCOME_UNKNOWN` until the round copies the op
+        // ids that the other zone retains. A record for every key would be far more.
+        let skips_lost = self.meta.feature_level >= FeatureLevel::BULK_PAGES;
+        let lost_before_ms = self.meta.ops_lost_before_ms * u64::from(skips_lost);
         for sibling in arrived {
             if let Some(op_id) = sibling.op_id
                 && !options.skips_op_ids
+                && op_id.stamp_ms >= lost_before_ms
                 && self.should_record_op_id(op_id)?
             {
                 let record = OpIdRecord {

@@ -13,6 +13,7 @@
 pub mod anti_entropy;
 pub(super) mod anti_entropy_join;
 pub(crate) mod backlog;
+pub(crate) mod copy_page;
 pub(crate) mod key_comparison;
 mod merge_effects;
 pub mod outbox;

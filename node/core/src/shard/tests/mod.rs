@@ -361,7 +361,8 @@ impl TestZone {
         loop {
             let received = self.received().clone();
             let request = (from.as_ref(), &received);
-            let page = anti_entropy::read_op_ids(view, group, request, 3).unwrap();
+            let page =
+                anti_entropy::read_op_ids(view, (group, KeyFilter::All), request, 3).unwrap();
             self.apply(vec![Op::AntiEntropyOpIds {
                 snapshot: snapshot.clone(),
                 floor_ms: page.floor_ms,

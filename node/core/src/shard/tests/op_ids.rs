@@ -342,7 +342,7 @@ fn op_id_pages_can_resume_in_the_middle_of_an_entry() {
     loop {
         let empty = VersionVector::new();
         let group = zone.shard.group();
-        let page = read_op_ids(&zone.engine, group, (&from, &empty), 3).unwrap();
+        let page = read_op_ids(&zone.engine, (group, KeyFilter::All), (&from, &empty), 3).unwrap();
         assert!(page.operations.len() <= 3);
         let records = page.operations.iter();
         returned.extend(records.map(|(id, operation)| decode_op_id(id, operation).unwrap().0));
@@ -355,7 +355,7 @@ fn op_id_pages_can_resume_in_the_middle_of_an_entry() {
     let group = zone.shard.group();
     let all = (&Bytes::new()[..], zone.received());
     assert_eq!(
-        read_op_ids(&zone.engine, group, all, 100)
+        read_op_ids(&zone.engine, (group, KeyFilter::All), all, 100)
             .unwrap()
             .operations,
         []

@@ -33,6 +33,7 @@ mod recovered_write;
 mod recovery_fence;
 mod rollback_offset;
 mod shard_meta;
+mod staged_page;
 mod staged_snapshot;
 mod store_rejection;
 mod tombstone;
@@ -69,6 +70,7 @@ pub use recovered_write::RecoveredWriteKey;
 pub use recovery_fence::RecoveryFenceKey;
 pub use rollback_offset::StoreOffsetKey;
 pub use shard_meta::ShardMetaKey;
+pub use staged_page::StagedPageKey;
 pub use staged_snapshot::StagedSnapshotKey;
 pub use store_rejection::StoreRejectionKey;
 pub use tombstone::TombstoneKey;
@@ -174,13 +176,15 @@ pub enum RecordKind {
     /// A page of a Raft snapshot that is not installed yet. Suffix: the zone and epoch from the
     /// group's id, then the page number.
     StagedSnapshot = 0x84,
+    /// A page of a bulk copy whose keys are not installed yet.
+    StagedPage = 0x85,
     /// A key that changed in one generation of a mirror. Suffix: the generation, then the user key.
     MirrorChange = 0x90,
 }
 
 impl RecordKind {
     /// All kinds, in ascending order of their numbers.
-    pub const ALL: [Self; 36] = [
+    pub const ALL: [Self; 37] = [
         Self::Version,
         Self::Conflict,
         Self::Tombstone,
@@ -216,6 +220,7 @@ impl RecordKind {
         Self::RaftState,
         Self::Change,
         Self::StagedSnapshot,
+        Self::StagedPage,
         Self::MirrorChange,
     ];
 
@@ -316,7 +321,7 @@ pub fn successor(key: &[u8]) -> Vec<u8> {
 }
 
 /// The kinds that make up the state of a shard and are included in its Raft snapshot.
-const SHARD_STATE: [RecordKind; 19] = [
+const SHARD_STATE: [RecordKind; 20] = [
     RecordKind::Version,
     RecordKind::Conflict,
     RecordKind::RecoveredWrite,
@@ -336,6 +341,7 @@ const SHARD_STATE: [RecordKind; 19] = [
     RecordKind::DeleteConflict,
     RecordKind::Outbox,
     RecordKind::Change,
+    RecordKind::StagedPage,
 ];
 
 /// Returns the key ranges of a group's state, in key order. A Raft snapshot contains these ranges,

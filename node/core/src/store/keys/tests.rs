@@ -403,6 +403,7 @@ fn kinds_have_distinct_numbers_in_the_right_column_family() {
                 | RecordKind::RaftState
                 | RecordKind::Change
                 | RecordKind::StagedSnapshot
+                | RecordKind::StagedPage
                 | RecordKind::MirrorChange
         );
         assert_eq!(kind.number() >= LOG_FAMILY_FIRST, short_lived, "{kind:?}");

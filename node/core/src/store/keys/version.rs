@@ -29,6 +29,18 @@ impl VersionKey {
         build_key(RecordKind::Version, shard_prefix, user_key)
     }
 
+    /// Changes a storage key to that of `user_key` in the same shard.
+    pub fn reencode(store_key: &mut Vec<u8>, user_key: &[u8]) {
+        store_key.truncate(super::PREFIX_BYTES);
+        store_key.extend_from_slice(user_key);
+    }
+
+    /// Replaces `record` with the start of a record without a summary. The encoded sibling set follows.
+    pub fn begin_record(record: &mut Vec<u8>, header: RecordHeader) {
+        record.clear();
+        record::append_frame(record, FORMAT, header);
+    }
+
     /// Extracts the keyspace and shard from a storage key. Works for every kind of key that belongs
     /// to a shard.
     pub fn shard_prefix(store_key: &[u8]) -> Result<ShardPrefix, Error> {

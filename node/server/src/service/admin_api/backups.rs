@@ -269,6 +269,34 @@ impl AdminService {
         }
     }
 
+    async fn load_restored(
+        &self,
+        request: pb::RestoreLoadRequest,
+        (authorized, timeout): AdminCtx,
+    ) -> Result<pb::RestoreLoadResponse, ApiError> {
+        // A page has thousands of versions, and would delay the other calls of this thread.
+        let catalog = self.calls.cluster.catalog();
+        let convert = move || convert::restore_page_from_wire(&catalog, request);
+        let page = tokio::task::spawn_blocking(convert).await;
+        let page = page.map_err(|_panic| ApiError::unexpected_response())??;
+
+        let call = CoreCall {
+            kind: RequestKind::Admin,
+            keyspace: page.keyspace,
+            shard: page.shard,
+            request: ShardRequest::Backup(BackupRequest::RestoreLoad(Box::new(page))).into(),
+            authorized,
+        };
+        match self.calls.call(call, timeout).await {
+            Ok(CoreResponse::RestoreLoaded(progress)) => Ok(pb::RestoreLoadResponse {
+                received: progress.received,
+                loaded: progress.loaded,
+            }),
+            Ok(_) => Err(ApiError::unexpected_response()),
+            Err(error) => Err(ApiError::from_core(error)),
+        }
+    }
+
     /// Completes or abandons a restore. Returns once this node's copy of the cluster metadata has
     /// the change, so that the next request to this node sees it.
     async fn end_restore(
@@ -385,6 +413,14 @@ impl Backups for AdminService {
             received: received.through,
             op_floor_ms: received.op_floor_ms,
         }))
+    }
+
+    async fn restore_load(
+        &self,
+        request: Request<pb::RestoreLoadRequest>,
+    ) -> Result<Response<pb::RestoreLoadResponse>, Status> {
+        let ctx = authorize_operator(&request)?;
+        to_response(self.load_restored(request.into_inner(), ctx).await)
     }
 
     async fn restore_end(

@@ -5,7 +5,8 @@
 //!
 //! 1. It opens a view at the sender, with version vector S, and logs `AntiEntropyBegin(S)`.
 //! 2. It compares the hashes of the view's key ranges with its own, and fetches and joins the key
-//!    states that differ.
+//!    states that differ. The initial copy of an alter skips the comparison from where it has no keys,
+//!    and stages pages of them instead (`shard::staged_pages`).
 //! 3. It fetches the op ids that the view stores for the missing writes.
 //! 4. It logs `AntiEntropyEnd(S)`, which raises its vector to the maximum of both vectors.
 //!
@@ -21,6 +22,7 @@ use rand::Rng;
 
 use crate::api::inputs_outputs::OperatorNotice;
 use crate::api::peer_message::{RangeKeyHashes, ReplicationMessage};
+use crate::api::restart_reason::RestartReason;
 use crate::catalog::feature_level::FeatureLevel;
 use crate::catalog::replication_peers::{find_peer, repair_sources};
 use crate::catalog::{Catalog, GroupRecord};
@@ -39,6 +41,7 @@ use crate::replication::receiver::EffectReceiver;
 use crate::replication::successor_seeding::{
     SeedingProgress, is_initial_copy, seed_mirror, seed_node,
 };
+use crate::shard::replication::copy_page::is_empty_from;
 use crate::time::Now;
 use crate::time::cluster_clock::CLOCK_SKEW_MS_MAX;
 
@@ -68,6 +71,8 @@ pub(in crate::replication) struct AntiEntropyReceiver {
     pub(in crate::replication) completed: CompletedRounds,
     pub(in crate::replication) seeding: SeedingProgress,
     early_expiry: EarlyExpiryRepair,
+    /// Why this leader has dropped its last round.
+    restart_reason: Option<RestartReason>,
 }
 
 /// The state of one anti-entropy round on the receiving leader.
@@ -143,9 +148,10 @@ impl AntiEntropyRound {
     /// differ, or else more hashes or, at the end of the shard, the sender's op ids.
     fn compare_ranges(
         &mut self,
-        id: GroupId,
+        group: &Group,
         context: &ReplicationContext<'_>,
     ) -> Result<AntiEntropyPhase, Error> {
+        let id = group.id;
         let is_mirror = seed_mirror(context.catalog, id) == Some(self.side);
         if context.catalog.level >= FeatureLevel::KEY_COMPARISON && !is_mirror {
             let differing = self.ranges.take_differing(context.engine, id)?;
@@ -156,10 +162,33 @@ impl AntiEntropyRound {
             return Ok(AntiEntropyPhase::FetchingStates(from, to));
         }
 
-        Ok(self.ranges.next_key().map_or(
-            AntiEntropyPhase::FetchingOpIds(Bytes::new()),
-            AntiEntropyPhase::FetchingHashes,
-        ))
+        self.ranges.next_key().map_or_else(
+            || Ok(AntiEntropyPhase::FetchingOpIds(Bytes::new())),
+            |from| self.phase_from(from, group, context),
+        )
+    }
+
+    /// Returns the phase that continues the round at the key `from`.
+    fn phase_from(
+        &self,
+        from: Bytes,
+        group: &Group,
+        context: &ReplicationContext<'_>,
+    ) -> Result<AntiEntropyPhase, Error> {
+        let meta = group.shard().map(crate::shard::Shard::meta);
+        let can_stage = meta.is_some_and(|meta| {
+            meta.feature_level >= FeatureLevel::BULK_PAGES && meta.promotion_base.is_none()
+        });
+        let is_copy = can_stage
+            && seed_mirror(context.catalog, group.id) != Some(self.side)
+            && is_initial_copy(group, self.side, context.catalog)
+            && is_empty_from(context.engine, group.id.into(), &from)?;
+
+        Ok(if is_copy {
+            AntiEntropyPhase::Copying(from)
+        } else {
+            AntiEntropyPhase::FetchingHashes(from)
+        })
     }
 
     /// Proposes as many of the queued operations as flow control allows. Returns whether there
@@ -193,6 +222,8 @@ enum AntiEntropyPhase {
     Beginning(VersionVector),
     /// Waiting for the hashes of the ranges that start at this key.
     FetchingHashes(Bytes),
+    /// Waiting for the page of an initial copy that starts at this key.
+    Copying(Bytes),
     /// Waiting for the keys and sibling sets that differ from these.
     ComparingKeys(Vec<RangeKeyHashes>),
     /// Waiting for the keys and sibling sets in this key range.
@@ -217,8 +248,10 @@ impl AntiEntropyReceiver {
     }
 
     /// Drops the current round. If its `AntiEntropyBegin` is logged, the next tick starts it again.
-    pub(in crate::replication) fn cancel_round(&mut self) {
-        self.round = None;
+    pub(in crate::replication) fn cancel_round(&mut self, reason: RestartReason) {
+        if self.round.take().is_some() {
+            self.restart_reason = Some(reason);
+        }
     }
 
     /// Starts an anti-entropy round if this is a new group of an altered keyspace that still has to
@@ -273,10 +306,16 @@ impl AntiEntropyReceiver {
             sent_at: context.now,
             attempts: 0,
         });
-        context
-            .out
-            .notices
-            .push(OperatorNotice::AntiEntropyStarted { group: group.id });
+
+        let notices = &mut context.out.notices;
+        let reason = self.restart_reason.take();
+        if logged_snapshot(group).is_some() {
+            notices.push(OperatorNotice::CopyRestarted {
+                group: group.id,
+                reason: reason.unwrap_or(RestartReason::LeaderChanged),
+            });
+        }
+        notices.push(OperatorNotice::AntiEntropyStarted { group: group.id });
         self.send_request(group, receiver, context);
     }
 
@@ -305,6 +344,9 @@ impl AntiEntropyReceiver {
             AntiEntropyPhase::Opening => ReplicationMessage::AntiEntropyOpen { session },
             AntiEntropyPhase::FetchingHashes(from) => {
                 ReplicationMessage::AntiEntropyHashes { session, from }
+            }
+            AntiEntropyPhase::Copying(from) => {
+                ReplicationMessage::AntiEntropyCopyKeys { session, from }
             }
             AntiEntropyPhase::ComparingKeys(ranges) => {
                 ReplicationMessage::AntiEntropyCompareKeys { session, ranges }
@@ -348,9 +390,10 @@ impl AntiEntropyReceiver {
         let applied = logged_snapshot(group);
         match &round.phase {
             AntiEntropyPhase::Beginning(snapshot) if applied.as_ref() == Some(snapshot) => {
-                round.phase = AntiEntropyPhase::FetchingHashes(Bytes::new());
-                round.attempts = 0;
-                self.send_request(group, receiver, context);
+                let phase = round.phase_from(Bytes::new(), group, context);
+                let compare = AntiEntropyPhase::FetchingHashes(Bytes::new());
+                let phase = context.out.ok_or_report(phase).unwrap_or(compare);
+                self.continue_with(Some(phase), group, receiver, context);
             }
             AntiEntropyPhase::Ending if applied.is_none() => {
                 let side = round.side;
@@ -368,6 +411,7 @@ impl AntiEntropyReceiver {
             AntiEntropyPhase::Opening
             | AntiEntropyPhase::Beginning(_)
             | AntiEntropyPhase::FetchingHashes(_)
+            | AntiEntropyPhase::Copying(_)
             | AntiEntropyPhase::ComparingKeys(_)
             | AntiEntropyPhase::FetchingStates(..)
             | AntiEntropyPhase::FetchingOpIds(_)
@@ -432,7 +476,7 @@ impl AntiEntropyReceiver {
         if let Some(timeout_ms) = log_timeout_ms {
             // Apply may have rejected the entry, in which case the round would never advance.
             if context.now.mono_ns >= round.requested_at.after_ms(timeout_ms) {
-                self.round = None;
+                self.cancel_round(RestartReason::ApplyTimeout);
             }
         } else if round.attempts < ATTEMPTS_MAX {
             self.send_request(proposer.group(), receiver, context);
@@ -440,7 +484,7 @@ impl AntiEntropyReceiver {
             // Another zone may be more responsive. If no round is logged, the next
             // `NeedsAntiEntropy` starts a new one.
             let next = next_peer(context, proposer.group(), side);
-            self.round = None;
+            self.cancel_round(RestartReason::NoResponse);
             if logged.is_some() && !context.catalog.is_zone_lost(next.zone) {
                 self.start_round(proposer.group(), receiver, next, context);
             }
@@ -456,7 +500,7 @@ impl AntiEntropyReceiver {
             !is_seed && find_peer(catalog, group.id, round.side).is_none()
         });
         if is_removed {
-            self.round = None;
+            self.cancel_round(RestartReason::SourceRemoved);
         }
     }
 }

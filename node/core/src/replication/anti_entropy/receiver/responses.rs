@@ -5,11 +5,13 @@ use bytes::Bytes;
 use super::{AntiEntropyPhase, AntiEntropyReceiver, logged_snapshot};
 use crate::api::inputs_outputs::OperatorNotice;
 use crate::api::peer_message::{RangeStates, ReplicationMessage};
+use crate::api::restart_reason::RestartReason;
 use crate::consensus::{Group, Proposer};
 use crate::ids::{NodeId, ReplicationEndpoint};
 use crate::log::command::Op;
 use crate::replication::ReplicationContext;
 use crate::replication::receiver::EffectReceiver;
+use crate::shard::replication::copy_page::CopyPage;
 use crate::shard::replication::{anti_entropy, key_comparison};
 
 impl AntiEntropyReceiver {
@@ -59,6 +61,16 @@ impl AntiEntropyReceiver {
                 self.continue_with(None, proposer.group(), receiver, context);
             }
             (
+                ReplicationMessage::AntiEntropyCopied {
+                    session: id,
+                    plain,
+                    others,
+                },
+                AntiEntropyPhase::Copying(expected),
+            ) if id == session && others.from == expected => {
+                self.propose_page(proposer, receiver, CopyPage { plain, others }, context);
+            }
+            (
                 response,
                 phase @ (AntiEntropyPhase::ComparingKeys(_) | AntiEntropyPhase::FetchingStates(..)),
             ) if !matches!(response, ReplicationMessage::AntiEntropyLost { .. }) => {
@@ -81,7 +93,7 @@ impl AntiEntropyReceiver {
             (ReplicationMessage::AntiEntropyLost { session: id }, _) if id == session => {
                 // The next tick restarts the round if it is logged. Otherwise the next
                 // `NeedsAntiEntropy` does.
-                self.round = None;
+                self.cancel_round(RestartReason::ViewLost);
             }
             // Ignore duplicate and outdated responses.
             (_, _) => {}
@@ -133,7 +145,7 @@ impl AntiEntropyReceiver {
             .iter()
             .all(|range| anti_entropy::are_states_valid(&range.states))
         {
-            self.round = None;
+            self.cancel_round(RestartReason::Failed);
             let detail = format!(
                 "anti-entropy repair of Raft group {} failed: cannot decode the keys and versions received from another zone",
                 proposer.id()
@@ -150,8 +162,33 @@ impl AntiEntropyReceiver {
         round.propose_ready(proposer, context);
     }
 
+    /// Proposes to store a page of an initial copy, and requests the next one.
+    fn propose_page(
+        &mut self,
+        proposer: &mut Proposer<'_>,
+        receiver: &mut EffectReceiver,
+        CopyPage { plain, others }: CopyPage,
+        context: &mut ReplicationContext<'_>,
+    ) {
+        let (next, table_bytes) = if others.to.is_empty() {
+            (AntiEntropyPhase::FetchingOpIds(Bytes::new()), 0)
+        } else {
+            let table_bytes = context.config.bounds.table_bytes();
+            (AntiEntropyPhase::Copying(others.to.clone()), table_bytes)
+        };
+
+        let others = Some(others).filter(|others| !others.states.is_empty());
+        self.propose_joins(proposer, others.into_iter().collect(), context);
+        if let Some((round, snapshot)) = self.round.as_mut().zip(logged_snapshot(proposer.group()))
+        {
+            round.joins.push_page(snapshot, plain, table_bytes);
+            round.propose_ready(proposer, context);
+            self.continue_with(Some(next), proposer.group(), receiver, context);
+        }
+    }
+
     /// Sends the request of the phase `rest`, or else that for the next ranges.
-    fn continue_with(
+    pub(super) fn continue_with(
         &mut self,
         rest: Option<AntiEntropyPhase>,
         group: &Group,
@@ -161,10 +198,10 @@ impl AntiEntropyReceiver {
         let Some(round) = self.round.as_mut() else {
             return;
         };
-        let phase = rest.map_or_else(|| round.compare_ranges(group.id, context), Ok);
+        let phase = rest.map_or_else(|| round.compare_ranges(group, context), Ok);
         let Some(phase) = context.out.ok_or_report(phase) else {
             // The round must not end without the ranges that have left the queue.
-            self.round = None;
+            self.cancel_round(RestartReason::Failed);
             return;
         };
 
