@@ -38,11 +38,13 @@ pub(super) struct DeletedRange {
 pub(super) type DeletedRanges = Mutex<VecDeque<DeletedRange>>;
 
 impl SharedDb {
-    /// Records the range deletions among changes that have been written.
-    pub(super) fn record_deleted_ranges<'a>(&self, ops: impl Iterator<Item = &'a Op>) {
+    /// Records the deletions among changes that have been written.
+    pub(super) fn record_deletions<'a>(&self, ops: impl Iterator<Item = &'a Op>) {
         for op in ops {
-            if let Op::DeleteRange { from, to } = op {
-                self.record_deleted_range(from, to);
+            match op {
+                Op::DeleteRange { from, to } => self.record_deleted_range(from, to),
+                Op::Delete { key } => self.deletion_probes.record_delete(key),
+                Op::Put { .. } | Op::PutPartial { .. } => {}
             }
         }
     }

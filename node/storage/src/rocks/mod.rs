@@ -17,6 +17,7 @@
 mod background_threads;
 mod column_family;
 mod deleted_ranges;
+mod deletion_probes;
 mod disk_engine;
 mod disk_files;
 mod disk_journal;
@@ -54,6 +55,7 @@ use crate::{
 };
 use column_family::ColumnFamilyId;
 use deleted_ranges::DeletedRanges;
+use deletion_probes::DeletionProbes;
 use free_space::SpaceBudget;
 use reclaim_space::SpaceReclaimer;
 use scan::ScanDirection;
@@ -97,6 +99,7 @@ struct SharedDb {
     space: SpaceBudget,
     deleted_ranges: DeletedRanges,
     slow_ranges: SlowRanges,
+    deletion_probes: DeletionProbes,
     /// The number of tables that loads have begun.
     loaded_tables: AtomicU64,
     point_read: ReadOptions,
@@ -141,6 +144,7 @@ impl RocksEngine {
             space: SpaceBudget::new(path, options.reserve_bytes, free_space::AMPLIFICATION),
             deleted_ranges: DeletedRanges::default(),
             slow_ranges: SlowRanges::default(),
+            deletion_probes: DeletionProbes::default(),
             loaded_tables: AtomicU64::new(0),
             point_read,
             synced_write: synced,
@@ -241,7 +245,7 @@ impl SharedDb {
             }
         }?;
 
-        self.record_deleted_ranges(batch.iter());
+        self.record_deletions(batch.iter());
         Ok(())
     }
 

@@ -13,7 +13,7 @@
 //! than is free is skipped.
 //!
 //! A range deletion counts as a single record here. The same thread handles those in
-//! `deleted_ranges`, and the deletions that slow scans down in `slow_ranges`.
+//! `deleted_ranges`, and the deletions that slow scans down in `slow_ranges` and `deletion_probes`.
 
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::sync::{Arc, Weak};
@@ -100,6 +100,7 @@ impl SharedDb {
     /// free enough. Returns `true` if disk space is low.
     pub(super) fn reclaim_space(&self) -> Result<bool, StorageError> {
         self.compact_deleted_ranges()?;
+        self.probe_deletions()?;
 
         let disk = FreeSpace::measure(&self.path)?;
         let is_low_on_space = disk.is_low(self.space.reserve_bytes());

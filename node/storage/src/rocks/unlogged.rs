@@ -17,7 +17,7 @@ impl Tables for RocksEngine {
         inner.check_poison()?;
         let encoded = inner.encode(ops.iter().copied())?;
         inner.poison_on_error(inner.db.write_opt(encoded, &inner.unlogged_write))?;
-        inner.record_deleted_ranges(ops.iter().copied());
+        inner.record_deletions(ops.iter().copied());
         Ok(())
     }
 
