@@ -12,6 +12,7 @@
 mod admission;
 mod alter;
 mod alter_handover;
+mod bulk_copies;
 mod cancel_waiters;
 mod catch_up;
 mod cluster_clock;

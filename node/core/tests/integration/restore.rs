@@ -6,7 +6,9 @@
 use bytes::Bytes;
 use meridian_causal::{CausalContext, Content, Hlc, Incarnation, OpId, ZoneId};
 use meridian_core::Error;
-use meridian_core::api::backup::{BackupRequest, RestoreBatch, RestoreProgress};
+use meridian_core::api::backup::{
+    BackupRequest, LoadProgress, RestoreBatch, RestorePage, RestoreProgress,
+};
 use meridian_core::api::lease::LeaseAcquire;
 use meridian_core::api::node_condition::NodeCondition;
 use meridian_core::api::request::{
@@ -391,4 +393,70 @@ fn restore_with_an_epoch_beyond_the_range_of_fencing_tokens_is_rejected() {
         matches!(response, Some(Err(Error::InvalidArgument { .. }))),
         "{response:?}"
     );
+}
+
+/// Sends zone 1 a page of a sorted stream, and returns the numbers received and loaded after it.
+fn send_page(
+    world: &mut SimulatedZones,
+    keyspace: KeyspaceId,
+    first: u64,
+    keys: &[&str],
+) -> (u64, u64) {
+    let versions = keys
+        .iter()
+        .map(|key| (ZoneId(2), version(key, Some("v"), first)));
+    let mut send = |page| {
+        let request = ShardRequest::Backup(BackupRequest::RestoreLoad(Box::new(page)));
+        let response = world.request(0, request.into()).unwrap().unwrap();
+        world.run(500);
+        response
+    };
+    let empty = RestorePage::new((keyspace, ShardId(0)), 78, first);
+    send(RestorePage {
+        flush: keys.is_empty(),
+        ..empty.clone().with_versions(versions)
+    });
+
+    let Response::RestoreLoaded(LoadProgress { received, loaded }) = send(empty) else {
+        panic!("not a progress")
+    };
+    (received, loaded)
+}
+
+#[test]
+fn sorted_stream_is_stored_without_gaps_and_is_readable_after_a_flush() {
+    let mut world = SimulatedZones::new(1);
+    world.finish_upgrade();
+    let keyspace = begin_restore(&mut world, "restored", Mode::Async).unwrap();
+
+    assert_eq!(send_page(&mut world, keyspace, 1, &["a", "b"]), (2, 0));
+    assert_eq!(send_page(&mut world, keyspace, 1, &["a", "b"]), (2, 0));
+    assert_eq!(send_page(&mut world, keyspace, 4, &["z"]), (2, 0));
+    assert_eq!(send_page(&mut world, keyspace, 3, &["k"]), (3, 0));
+    assert_eq!(stored_versions(&world, 0, keyspace), []);
+
+    world.restart(0);
+    world.run(3_000);
+    assert_eq!(send_page(&mut world, keyspace, 4, &[]), (3, 3));
+    assert_eq!(stored_versions(&world, 0, keyspace), [(2, 3, true)]);
+}
+
+#[test]
+fn sorted_stream_that_repeats_a_key_or_meets_an_existing_one_counts_it_once() {
+    let mut world = SimulatedZones::new(1);
+    world.finish_upgrade();
+    let keyspace = begin_restore(&mut world, "restored", Mode::Async).unwrap();
+    load_versions(&mut world, keyspace, 1, &[version("k", Some("other"), 9)]);
+
+    send_page(&mut world, keyspace, 1, &["b", "k"]);
+    send_page(&mut world, keyspace, 3, &["a", "b"]);
+    assert_eq!(send_page(&mut world, keyspace, 5, &[]), (4, 4));
+
+    assert_eq!(
+        stored_versions(&world, 0, keyspace),
+        [(1, 9, true), (2, 1, true)]
+    );
+    let group = world.catalog().keyspaces[&keyspace].groups[0].id;
+    let meta = meridian_core::shard::load_meta(&*world.nodes[0].engine, group);
+    assert_eq!(meta.unwrap().unwrap().keys, 3);
 }

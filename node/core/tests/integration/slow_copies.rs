@@ -1,8 +1,9 @@
 //! Tests that anti-entropy and merges do their work once, and completely, when they take long.
 
-use meridian_causal::{Content, ZoneId};
+use meridian_causal::{CausalContext, Content, ZoneId};
 use meridian_core::api::peer_message::{PeerMessage, ReplicationMessage};
 use meridian_core::api::request::{AlterAction, ReadLevel, Write};
+use meridian_core::api::write::WriteIntent;
 use meridian_core::catalog::{Mode, Policy};
 use meridian_core::limits::{
     ANTI_ENTROPY_FULL_SHARES, ANTI_ENTROPY_QUEUE_RECORDS, ANTI_ENTROPY_WINDOW_RECORDS,
@@ -18,6 +19,18 @@ const LARGE_BYTES: usize = 10_000;
 
 pub(crate) fn with_keys(per_zone: usize, keys: usize) -> SimulatedZones {
     with_policy_and_keys(Policy::default(), per_zone, keys)
+}
+
+/// Returns a cluster whose keys have two siblings each, so that a copy must join them one by one.
+fn with_conflicts(per_zone: usize, keys: usize) -> SimulatedZones {
+    let mut world = with_keys(per_zone, keys);
+    for key in 0..keys {
+        let write = world.build_write(0, &format!("k{key}"), Content::Value("w".into()));
+        let intent = WriteIntent::Context(CausalContext::new());
+        world.send_write(0, Write { intent, ..write }).unwrap();
+    }
+    world.run(5_000);
+    world
 }
 
 fn mirrored() -> Policy {
@@ -92,7 +105,7 @@ fn round_survives_a_page_that_takes_longer_to_apply_than_a_view_may_be_idle() {
 #[test]
 fn round_slows_down_only_while_compactions_are_behind_and_still_ends() {
     for (is_behind_at_first, stays_behind) in [(false, false), (true, false), (true, true)] {
-        let mut world = with_keys(1, 30 * ANTI_ENTROPY_WINDOW_RECORDS);
+        let mut world = with_conflicts(1, 30 * ANTI_ENTROPY_WINDOW_RECORDS);
         let old = world.keyspace(0);
         let has_ended_after = |world: &mut SimulatedZones, is_behind, ms| {
             for node in &world.nodes {
@@ -161,11 +174,11 @@ fn retry_of_an_overwritten_put_is_recognized_after_a_slow_copy_from_a_mirror() {
 fn children_of_a_split_share_one_window_of_unapplied_keys() {
     const CHILDREN: u16 = 16;
     const RECORD_BYTES_MAX: usize = 100;
-    let mut world = with_keys(3, usize::from(CHILDREN) * ANTI_ENTROPY_WINDOW_RECORDS);
+    let mut world = with_conflicts(3, usize::from(CHILDREN) * ANTI_ENTROPY_WINDOW_RECORDS);
     world.script.delay_if = Some(|_, envelope| {
         matches!(
             body(envelope),
-            Some(ReplicationMessage::AntiEntropyDifferences { .. })
+            Some(ReplicationMessage::AntiEntropyCopied { .. })
         )
     });
     request_alter(&mut world, AlterAction::Split { shards: CHILDREN }).unwrap();
