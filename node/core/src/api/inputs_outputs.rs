@@ -175,8 +175,8 @@ pub struct ReleasedRead {
     pub(crate) expired_by_ms: Option<u64>,
     /// The metadata to add to the result, if the result must be a [`ReadResult::Annotated`].
     pub(crate) metadata: Option<ReadMetadata>,
-    /// The generation to read, for a read of a mirror.
-    pub(crate) mirror: Option<MirrorReadInfo>,
+    /// For a read of a mirror, the generation to read and the cluster's feature level.
+    pub(crate) mirror: Option<(MirrorReadInfo, FeatureLevel)>,
     /// The level and the session of the request, if another replica can serve it.
     pub(crate) request: Option<(ReadLevel, Option<Box<ShardSession>>)>,
 }

@@ -238,6 +238,9 @@ impl FeatureLevel {
     /// Initial copies and restores travel in packed pages, and are stored as tables. Same level as `TTL_CHANGES`.
     pub const BULK_PAGES: Self = Self::TTL_CHANGES;
 
+    /// A page of a directory listing can end among deleted keys. Same level as `TTL_CHANGES`.
+    pub const BOUNDED_DIRECTORIES: Self = Self::TTL_CHANGES;
+
     /// The newest level that this release supports.
     pub const NEWEST: Self = Self::TTL_CHANGES;
 

@@ -9,6 +9,7 @@ use crate::api::inputs_outputs::{PinnedSnapshot, ReleasedRead};
 use crate::api::mirror::MirrorReadInfo;
 use crate::api::request::{Query, Read as ReadRequest, ReadResult};
 use crate::catalog::Sharding;
+use crate::catalog::feature_level::FeatureLevel;
 use crate::error::Error;
 use crate::ids::{KeyspaceId, RequestId};
 use crate::store::write_workspace::WriteWorkspace;
@@ -22,7 +23,7 @@ impl ReleasedRead {
         keyspace: KeyspaceId,
         query: Query,
         pinned: PinnedSnapshot,
-        stamp: MirrorReadInfo,
+        stamp: (MirrorReadInfo, FeatureLevel),
         expired_by_ms: Option<u64>,
     ) -> Self {
         Self {

@@ -40,6 +40,17 @@ pub fn merge_pages(
     (keys, next)
 }
 
+/// Adjusts a merged page of a directory listing. One shard may have ended its page at a deleted key in a
+/// directory that another has listed, and the next page must not list that directory again.
+pub fn skip_listed_directories(keys: &mut Vec<(Bytes, SiblingSet)>, next: &mut Option<Bytes>) {
+    keys.dedup_by(|(key, _), (dir, set)| set.is_empty() && key.starts_with(dir));
+    if let Some(next) = next
+        && let Some((last, _)) = keys.last()
+    {
+        *next = successor(last).into();
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -68,6 +79,17 @@ mod tests {
         let (keys, next) = merged(vec![page(&["a", "c"], true), page(&["b", "d"], false)], 10);
         assert_eq!(keys, ["a", "b", "c"]);
         assert_eq!(next.as_deref(), Some("c\0"));
+    }
+
+    #[test]
+    fn listing_continues_after_a_directory_in_which_another_shard_has_stopped() {
+        let deleted = crate::reads::scan::as_deleted(&SiblingSet::new());
+        let stopped = (vec![(Bytes::from("d/5"), deleted)], true);
+        for (other, expected) in [("d/", "d/\0"), ("e/", "d/5\0")] {
+            let (mut keys, mut next) = merge_pages(vec![stopped.clone(), page(&[other], false)], 9);
+            skip_listed_directories(&mut keys, &mut next);
+            assert_eq!((keys.len(), next), (1, Some(expected.into())));
+        }
     }
 
     #[test]

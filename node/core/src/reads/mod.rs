@@ -19,7 +19,7 @@ mod digest;
 mod invalidation;
 mod scan;
 
-pub use merge_scan_pages::merge_pages;
+pub use merge_scan_pages::{merge_pages, skip_listed_directories};
 pub use scan::dir_of;
 
 use meridian_causal::MemberOp;

@@ -3,7 +3,9 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use meridian_causal::{CausalContext, Content, Sibling, SiblingSet, VersionVector};
+use meridian_causal::{
+    CausalContext, Content, Dot, Hlc, Incarnation, Sibling, SiblingSet, VersionVector, ZoneId,
+};
 use meridian_storage::prefix_end;
 
 use crate::api::field_selection::FieldSelection;
@@ -65,25 +67,26 @@ impl ScanPageBuilder {
     }
 
     /// Passes over a key that is not listed. If the page has read too much, a deleted key ends it, and shows
-    /// where the next page starts.
+    /// where the next page starts. Nodes understand that from the feature level `since` on.
     fn skip_key(
         &mut self,
         reader: LogicalKeyReader<'_>,
         key: &[u8],
-        set: SiblingSet,
+        set: &SiblingSet,
+        since: FeatureLevel,
     ) -> Result<ControlFlow<()>, Error> {
-        // An empty set would be taken for a directory.
-        if self.read_bytes <= PAGE_READ_BYTES_MAX || set.has_live() || set.is_empty() {
+        if self.read_bytes <= PAGE_READ_BYTES_MAX || set.has_live() {
             return Ok(ControlFlow::Continue(()));
         }
 
         if self.keys.is_empty() {
             let meta = ShardMetaKey::load_latest(reader.read, reader.prefix)?;
-            if meta.is_none_or(|meta| meta.feature_level < FeatureLevel::BOUNDED_PAGES) {
+            if meta.is_none_or(|meta| meta.feature_level < since) {
                 self.read_bytes = 0;
                 return Ok(ControlFlow::Continue(()));
             }
-            self.keys.push((Bytes::copy_from_slice(key), set));
+            self.keys
+                .push((Bytes::copy_from_slice(key), as_deleted(set)));
         }
         self.more = true;
         Ok(ControlFlow::Break(()))
@@ -135,7 +138,8 @@ impl ShardScan<'_> {
             let set = reader.load_scanned(stored, record, self.selection())?;
             page.read_bytes += stored.len() + record.len();
             if !set.has_live() || self.is_hidden(VersionKey::user_key(stored)?) {
-                return page.skip_key(reader, VersionKey::user_key(stored)?, set);
+                let key = VersionKey::user_key(stored)?;
+                return page.skip_key(reader, key, &set, FeatureLevel::BOUNDED_PAGES);
             }
             // A map's subkeys are read even in a keys-only scan, so they count toward the byte
             // limit.
@@ -150,20 +154,25 @@ impl ShardScan<'_> {
     }
 
     /// Lists keys and directories. Each directory costs one seek, regardless of its size. A page
-    /// that starts inside a directory continues after it.
+    /// that starts right after a directory's name continues after that directory.
     fn scan_dirs(&self, reader: LogicalKeyReader<'_>, within: usize) -> Result<ReadResult, Error> {
         let mut page = ScanPageBuilder::default();
-        let inside = dir_of(self.from, within).filter(|dir| *dir != self.from);
+        let inside = dir_of(self.from, within).filter(|dir| successor(dir) == self.from);
         let mut next = Some(inside.map_or_else(|| self.from.to_vec(), prefix_end));
         while let Some(from) = next.take() {
             reader.scan((&from, self.to), &mut |stored, record| {
                 let set = reader.load_scanned(stored, record, self.selection())?;
-                if !set.has_live() || self.is_hidden(VersionKey::user_key(stored)?) {
-                    return Ok(ControlFlow::Continue(()));
+                let key = VersionKey::user_key(stored)?;
+                page.read_bytes += stored.len() + record.len();
+                if !set.has_live() || self.is_hidden(key) {
+                    // The page after a directory's own name would skip the directory.
+                    if dir_of(key, within) == Some(key) {
+                        return Ok(ControlFlow::Continue(()));
+                    }
+                    return page.skip_key(reader, key, &set, FeatureLevel::BOUNDED_DIRECTORIES);
                 }
                 // All data that is read counts toward the byte limit, even if it is not returned.
                 page.bytes += record.len() + map_bytes(&set);
-                let key = VersionKey::user_key(stored)?;
                 let Some(dir) = dir_of(key, within) else {
                     return Ok(page.add_key(key, self.project(set), self.limit()));
                 };
@@ -222,6 +231,26 @@ impl ShardScan<'_> {
         })?;
         outcome.map(|()| keys)
     }
+}
+
+/// Returns a set that has no live version, and is not empty like that of a directory. A mirror stores an
+/// empty set for a key that was removed.
+pub(super) fn as_deleted(set: &SiblingSet) -> SiblingSet {
+    let mut deleted = set.clone();
+    if deleted.is_empty() {
+        let tombstone = Sibling {
+            dot: Dot::new(Incarnation::new(ZoneId::GLOBAL, 0), 1),
+            content: Content::Tombstone,
+            written_at: Hlc::default(),
+            expires_at_ms: None,
+            op_id: None,
+            transaction: None,
+            ttl_change: None,
+        };
+        deleted = SiblingSet::new();
+        deleted.apply(tombstone, &CausalContext::new(), &VersionVector::new());
+    }
+    deleted
 }
 
 /// Returns the same siblings with empty values. Siblings that count as one version because their

@@ -494,3 +494,22 @@ fn page_ends_among_deleted_keys_once_every_node_understands_that() {
 
     assert_eq!(page(&engine(&writes), ""), last_page);
 }
+
+/// Returns a shard with more deleted keys in the directory `d/` than one page reads, and one live key.
+fn directory_of_deleted_keys() -> MemoryEngine {
+    let keys = (0..PAGE_READ_BYTES_MAX / 1000).map(|number| format!("d/{number:01000}"));
+    let writes = keys.flat_map(|key| [put(&key), delete(&key)]);
+    let writes: Vec<_> = writes.chain([put("d/live")]).collect();
+    engine_at_level(&writes, None, Some(FeatureLevel::BOUNDED_DIRECTORIES))
+}
+
+#[test]
+fn listing_ends_among_deleted_keys_and_still_finds_their_directory() {
+    let engine = directory_of_deleted_keys();
+    let filter = ScanFilter::Directories { prefix_len: 0 };
+
+    let (cursor, more) = scan(&engine, "", None, 10, filter);
+    assert!(more && cursor.len() == 1 && cursor[0].len() > 1000);
+    let rest = scan(&engine, &format!("{}\0", cursor[0]), None, 10, filter);
+    assert_eq!(rest, (vec!["d/".to_owned()], false));
+}

@@ -197,3 +197,52 @@ fn partner_that_has_missed_very_many_generations_gets_all_their_changes() {
         Ok(changes_after_first_write(&home))
     );
 }
+
+#[test]
+fn scan_of_a_mirror_ends_its_page_among_deleted_keys() {
+    use crate::api::request::{Query, ReadResult, ScanFilter};
+    use crate::catalog::feature_level::FeatureLevel;
+
+    let (mut home, mut mirror) = (HomeShard::default(), TestMirror::new());
+    let keys =
+        (0..crate::limits::PAGE_READ_BYTES_MAX / 1000).map(|number| format!("{number:01000}"));
+    for (generation, is_live) in [(1, true), (2, false)] {
+        keys.clone()
+            .for_each(|key| home.write(key.as_bytes(), is_live));
+        mirror.receive(&home, order(generation, generation));
+    }
+
+    let query = Query::Scan {
+        shard: PLACE.shard,
+        from: Bytes::new(),
+        to: None,
+        limit: 10,
+        filter: ScanFilter::Live,
+        keys_only: false,
+    };
+    let stamp = crate::api::mirror::MirrorReadInfo {
+        generation: 2,
+        view: 2,
+        cut_ms: 0,
+        age_ms: 0,
+    };
+    for (level, is_cut) in [(FeatureLevel::NEWEST, true), (FeatureLevel::FIRST, false)] {
+        let sharding = crate::catalog::Sharding::by_key(u16::MAX);
+        let read = crate::mirror::serve(
+            &mirror.engine,
+            PLACE.keyspace,
+            sharding,
+            &query,
+            (stamp, level),
+            None,
+        );
+        let ReadResult::Page { keys, more } = read.unwrap().without_mirror_stamp() else {
+            panic!("not a page")
+        };
+        assert_eq!((keys.len(), more), (usize::from(is_cut), is_cut));
+        assert!(
+            keys.iter()
+                .all(|(_, set)| !set.has_live() && !set.is_empty())
+        );
+    }
+}

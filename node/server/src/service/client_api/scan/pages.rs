@@ -12,8 +12,8 @@ use meridian_core::catalog::conflict_policy::ConflictPolicy;
 use meridian_core::error::EffectStatus;
 use meridian_core::ids::ShardId;
 use meridian_core::limits::KEY_SIZE_BYTES_MAX;
-use meridian_core::reads::merge_pages;
 use meridian_core::reads::merge_scan_pages::ShardPage;
+use meridian_core::reads::{merge_pages, skip_listed_directories};
 use meridian_proto::kv::v1 as kv;
 use prost::Message as _;
 
@@ -220,7 +220,10 @@ impl KvService {
         } = found;
         let stamps: usize = range_stamps.iter().map(prost::Message::encoded_len).sum();
         let budget = PageBudget::new(options.size_limit, PAGE_OVERHEAD_BYTES + stamps);
-        let (keys, next) = merge_pages(pages.into_values().collect(), plan.limit);
+        let (mut keys, mut next) = merge_pages(pages.into_values().collect(), plan.limit);
+        if matches!(plan.filter, ScanFilter::Directories { .. }) {
+            skip_listed_directories(&mut keys, &mut next);
+        }
         if !plan.lists_large_maps {
             keys.iter()
                 .try_for_each(|(key, set)| require_whole(key, set.map(), EffectStatus::None))?;
