@@ -162,7 +162,7 @@ def main(arguments: list[str]) -> int:
 
     for number in signal.SIGTERM, signal.SIGHUP:
         signal.signal(number, lambda *_: sys.exit("interrupted"))
-    comparison = Comparison(Processes(), builds, clients)
+    comparison = Comparison(Processes("cost"), builds, clients)
     try:
         results = comparison.run(names, rounds)
     finally:

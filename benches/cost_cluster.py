@@ -17,13 +17,13 @@ HTTP = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
 
 class Processes:
-    """The processes and files of one comparison, which end with it."""
+    """The processes and files of one benchmark, which end with it."""
 
-    def __init__(self) -> None:
+    def __init__(self, name: str) -> None:
         cache = Path(os.environ.get("MERIDIAN_CACHE") or Path.home() / ".cache/meridian")
         cache.mkdir(parents=True, exist_ok=True)
         # Not in /tmp, which may be in memory, where fsync costs nothing.
-        self.directory = Path(tempfile.mkdtemp(prefix="cost.", dir=cache))
+        self.directory = Path(tempfile.mkdtemp(prefix=f"{name}.", dir=cache))
         self.children: list[subprocess.Popen[bytes]] = []
 
         # A profile or variable of the user must not point kv at another cluster.
@@ -38,11 +38,32 @@ class Processes:
         self.children.append(child)
         return child
 
-    def close(self) -> None:
+    def stop(self) -> None:
         for child in self.children:
             child.kill()
             child.wait()
+
+    def close(self) -> None:
+        self.stop()
         shutil.rmtree(self.directory)
+
+
+@dataclass(frozen=True)
+class Usage:
+    """The resources that one process has used."""
+
+    cpu_s: float
+    written_bytes: int
+
+    def since(self, earlier: "Usage") -> "Usage":
+        return Usage(self.cpu_s - earlier.cpu_s, self.written_bytes - earlier.written_bytes)
+
+
+def process_usage(pid: int) -> Usage:
+    process = Path(f"/proc/{pid}")
+    ticks = sum(map(int, (process / "stat").read_text().rsplit(")", 1)[1].split()[11:13]))
+    io = dict(line.split(": ") for line in (process / "io").read_text().splitlines())
+    return Usage(ticks / os.sysconf("SC_CLK_TCK"), int(io["write_bytes"]))
 
 
 @dataclass(frozen=True)
@@ -94,7 +115,7 @@ class Cluster:
 
     def counters(self, kind: str) -> Counters:
         """Counts only the successful operations of `kind`."""
-        operations, ticks, written_bytes = 0.0, 0, 0
+        operations, cpu_s, written_bytes = 0.0, 0.0, 0
         for host, node in zip(self.hosts, self.nodes):
             with HTTP.open(f"http://{host}:7402/metrics", timeout=10) as response:
                 lines = response.read().decode().splitlines()
@@ -102,8 +123,7 @@ class Cluster:
                 if line.startswith("meridian_requests_total") and f'kind="{kind}"' in line and 'outcome="ok"' in line:
                     operations += float(line.split()[-1])
 
-            process = Path(f"/proc/{node.pid}")
-            ticks += sum(map(int, (process / "stat").read_text().rsplit(")", 1)[1].split()[11:13]))
-            io = dict(line.split(": ") for line in (process / "io").read_text().splitlines())
-            written_bytes += int(io["write_bytes"])
-        return Counters(operations, ticks * 1e6 / os.sysconf("SC_CLK_TCK"), written_bytes)
+            usage = process_usage(node.pid)
+            cpu_s += usage.cpu_s
+            written_bytes += usage.written_bytes
+        return Counters(operations, cpu_s * 1e6, written_bytes)

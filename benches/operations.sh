@@ -6,16 +6,16 @@
 # footprint     memory and disk use of a node: idle, after an import, and after reading everything
 # expiry        memory and disk use before and after keys expire
 # idle-shards   CPU use of an idle node, by the number of shards
-# transfer      import, export, backup and restore
-# alter         the six changes between the three modes, under load
-# rejoin        a node that lost its disk, and a node that missed an import
+# transfer      export, incremental backup and verification
+# rejoin        a node that missed an import
 # flush         FLUSHDB
 #
 # BIN_DIR holds release builds of kv, kv-node and kv-bench. KEYS and VALUE_BYTES replace the size of a scenario's data set.
+# bulk.sh measures imports, restores, alters, splits and rebuilds.
 set -euo pipefail
-usage='usage: operations.sh BIN_DIR footprint|expiry|idle-shards|transfer|alter|rejoin|flush'
+usage='usage: operations.sh BIN_DIR footprint|expiry|idle-shards|transfer|rejoin|flush'
 scenario=${2:-}
-[[ $scenario =~ ^(footprint|expiry|idle-shards|transfer|alter|rejoin|flush)$ ]] || { echo "$usage" >&2; exit 2; }
+[[ $scenario =~ ^(footprint|expiry|idle-shards|transfer|rejoin|flush)$ ]] || { echo "$usage" >&2; exit 2; }
 # shellcheck source=benches/servers.sh
 source "$(dirname "${BASH_SOURCE[0]}")/servers.sh" "$1"
 
@@ -88,34 +88,16 @@ transfer() {
     local keys=${KEYS:-1000000} backup=$work/backup full_kib
     start_three_zones
     write_records "$keys" "${VALUE_BYTES:-100}"
-    timed "import" kv import "$work/records.tsv"
+    kv import "$work/records.tsv" >/dev/null
     kv lag --wait 10m >/dev/null
     timed "export" kv export "$work/exported.tsv"
-    timed "full backup" kv backup create "$backup"
+    kv backup create "$backup" >/dev/null
     full_kib=$(du --summarize "$backup" | cut -f 1)
     head -n $((keys / 100)) "$work/records.tsv" | sed 's/^/new-/' >"$work/added.tsv"
     kv import "$work/added.tsv" >/dev/null
     timed "incremental backup after 1% more keys" kv backup create "$backup"
     echo "full backup: $full_kib KiB; incremental backup: $(($(du --summarize "$backup" | cut -f 1) - full_kib)) KiB"
     timed "verify" kv backup verify "$backup"
-    timed "restore" kv restore "$backup" -k default --as restored
-}
-
-alter() {
-    local change flags load
-    start_three_zones
-    write_records "${KEYS:-20000}" "${VALUE_BYTES:-100}"
-    kv import "$work/records.tsv" >/dev/null
-    "$bin/kv-bench" compare --store "$meridian,name=puts in z1,zone=z1" --workloads put --in-flight 4 --rounds 1 --seconds 30 &
-    load=$!
-    pids+=("$load")
-    for change in sync "snapshot --home z1" async "snapshot --home z1" sync async; do
-        read -r -a flags <<<"$change"
-        sleep 1
-        timed "to $change" kv keyspace alter default --mode "${flags[@]}"
-    done
-    kill -0 "$load" || { echo "the changes took longer than the load; lower KEYS" >&2; return 1; }
-    wait "$load"
 }
 
 rejoin() {
@@ -125,10 +107,6 @@ rejoin() {
     timed "import with one node down" kv import "$work/records.tsv"
     timed "n3 catches up" restart_and_settle
     print_usage 3 "after catching up"
-    kill_node 3
-    rm -r "$work/n3"
-    timed "n3 is rebuilt on an empty disk" restart_and_settle
-    print_usage 3 "after the rebuild"
 }
 
 restart_and_settle() {
