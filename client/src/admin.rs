@@ -5,6 +5,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use futures::future::join_all;
 use meridian_proto::FAULT_FOR_MS_KEY;
 use meridian_proto::admin::v1 as wire;
@@ -15,12 +16,14 @@ use meridian_proto::admin::v1::nodes_client::NodesClient;
 use meridian_proto::admin::v1::transactions_client::TransactionsClient;
 use meridian_proto::admin::v1::usage_client::UsageClient;
 use meridian_proto::admin::v1::users_client::UsersClient;
+use tonic::codegen::http::uri::PathAndQuery;
 use tonic::{Request, Response, Status};
 use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
 
 use crate::client::{Client, LinkPool, SharedClientState};
+use crate::encoded_restore::{self, EncodedRequestCodec, EncodedVersion};
 use crate::endpoints::Endpoints;
 use crate::error::{Effect, Error, ErrorKind};
 use crate::link;
@@ -86,21 +89,13 @@ macro_rules! calls {
         $(
             $(#[$doc])*
             pub async fn $name(&self, request: wire::$request) -> Result<wire::$response, Error> {
-                let started = Instant::now();
-                let until = started + self.timeout;
-                for attempt in 1.. {
+                self.with_retries(|| {
                     let mut client = $service::new(self.channel.clone())
                         .max_decoding_message_size(crate::MESSAGE_SIZE_BYTES_MAX);
-                    let result = self.$kind(Box::pin(client.$call(self.request(request.clone())))).await;
-                    match result {
-                        Err(error) if await_turn(&error, started).await => {}
-                        Err(error) if may_repeat(&error, attempt) && Instant::now() < until => {
-                            tokio::time::sleep(backoff(attempt, rand::random())).await;
-                        }
-                        done => return done,
-                    }
-                }
-                unreachable!("the attempts are bounded")
+                    let request = self.request(request.clone());
+                    self.$kind(Box::pin(async move { client.$call(request).await }))
+                })
+                .await
             }
         )*
     };
@@ -213,6 +208,10 @@ impl NodeAdmin {
         /// Writes a batch of backed-up key versions to a keyspace that is being restored. Returns
         /// the sequence number up to which earlier calls have been stored. The call is idempotent.
         invoke restore_write = restore_write: RestoreWriteRequest => RestoreWriteResponse;
+        /// Sends a batch of a shard's sorted plain values to a keyspace that is being restored. Returns
+        /// the sequence numbers up to which earlier calls have been stored and are readable. The call is
+        /// idempotent.
+        invoke restore_load = restore_load: RestoreLoadRequest => RestoreLoadResponse;
         /// Finishes a restore by giving the keyspace its final name, or aborts the restore.
         invoke restore_end = restore_end: RestoreEndRequest => RestoreEndResponse;
     }
@@ -273,6 +272,28 @@ impl NodeAdmin {
         read user_export = export: UserExportRequest => UserExportResponse;
         /// Imports one user that was exported from another cluster.
         invoke user_import = import: UserImportRequest => AccessResponse;
+    }
+
+    /// Like [`Self::restore_write`], with `versions` appended to those of `request`.
+    pub async fn restore_write_encoded(
+        &self,
+        request: &wire::RestoreWriteRequest,
+        versions: &[EncodedVersion],
+    ) -> Result<wire::RestoreWriteResponse, Error> {
+        let request = encoded_restore::write_request(request, versions);
+        self.invoke_encoded("/admin.v1.Backups/RestoreWrite", request)
+            .await
+    }
+
+    /// Like [`Self::restore_load`], with `versions` appended to those of `request`.
+    pub async fn restore_load_encoded(
+        &self,
+        request: &wire::RestoreLoadRequest,
+        versions: &[EncodedVersion],
+    ) -> Result<wire::RestoreLoadResponse, Error> {
+        let request = encoded_restore::load_request(request, versions);
+        self.invoke_encoded("/admin.v1.Backups/RestoreLoad", request)
+            .await
     }
 
     /// Creates a handle for the node at `addr`, without TLS and without fetching the topology.
@@ -355,6 +376,47 @@ impl NodeAdmin {
             request.metadata_mut().insert(FAULT_FOR_MS_KEY, value);
         }
         request
+    }
+
+    /// Runs `call`, and repeats it after a rate limit or a rejection that `may_repeat` accepts.
+    async fn with_retries<T, F>(&self, call: impl Fn() -> F) -> Result<T, Error>
+    where
+        F: Future<Output = Result<T, Error>>,
+    {
+        let started = Instant::now();
+        let until = started + self.timeout;
+        for attempt in 1.. {
+            match call().await {
+                Err(error) if await_turn(&error, started).await => {}
+                Err(error) if may_repeat(&error, attempt) && Instant::now() < until => {
+                    tokio::time::sleep(backoff(attempt, rand::random())).await;
+                }
+                done => return done,
+            }
+        }
+        unreachable!("the attempts are bounded")
+    }
+
+    /// Calls the gRPC method at `path` with a request that is already encoded.
+    async fn invoke_encoded<R>(&self, path: &'static str, request: Bytes) -> Result<R, Error>
+    where
+        R: prost::Message + Default + 'static,
+    {
+        let call = || async {
+            let mut grpc = tonic::client::Grpc::new(self.channel.clone());
+            let ready = grpc.ready().await;
+            ready.map_err(|error| {
+                Status::unknown(format!("the connection is not ready: {error}"))
+            })?;
+
+            let (request, path) = (
+                self.request(request.clone()),
+                PathAndQuery::from_static(path),
+            );
+            grpc.unary(request, path, EncodedRequestCodec::default())
+                .await
+        };
+        self.with_retries(|| self.invoke(Box::pin(call()))).await
     }
 
     /// Runs a read-only call. Any error reports that nothing was changed (`Effect::None`), even
