@@ -12,8 +12,8 @@ use serde_json::json;
 use super::dest::BackupDestination;
 use super::find_backups;
 use super::restore::{
-    LoadStats, RestorePlan, TargetCluster, TtlPolicy, applicable_args, load, resolve_policy,
-    warn_unused_options,
+    LoadOptions, LoadStats, RestorePlan, TargetCluster, TtlPolicy, applicable_args, load,
+    resolve_policy, warn_unused_options,
 };
 use super::show::check_complete;
 use super::verify_restore;
@@ -133,11 +133,15 @@ async fn rehearse_keyspace(
     let plans = [plan];
     let started_at = Instant::now();
     let rehearsal = async {
-        let ttl_policy = TtlPolicy::KeepExpiringWithin(REHEARSAL_MAX_MS);
-        let restored = Box::pin(load(dest, target, &bar, &plans, ttl_policy, &mut started)).await?;
+        let options = LoadOptions {
+            operation: "restore",
+            ttl_policy: TtlPolicy::KeepExpiringWithin(REHEARSAL_MAX_MS),
+            has_digests: true,
+        };
+        let restored = Box::pin(load(dest, target, &bar, &plans, options, &mut started)).await?;
         let mut stats = LoadStats::default();
         for loaded in restored {
-            Box::pin(target.publish(&loaded)).await?;
+            Box::pin(target.publish(&loaded.hidden)).await?;
             stats = loaded.stats;
         }
         let restore_time = started_at.elapsed();

@@ -6,14 +6,21 @@
 //!   -> send versions until every zone has them and the digest matches
 //!   -> RestoreEnd: publish the keyspace under its name
 //! ```
+//!
+//! `kv import --create` takes the same steps, through `TargetCluster` and `KeyspaceLoader`.
 
+mod hidden_keyspace;
+mod keyspace_loader;
 mod load_keyspace;
+mod load_stats;
+mod load_target;
 mod plans;
 mod preserve_grants;
 mod replication_policy;
 mod report;
 mod resend_timer;
 mod send_buffer;
+mod shard_sender;
 mod space_check;
 mod split_maps;
 mod target_cluster;
@@ -22,12 +29,17 @@ mod zone_sender;
 
 use std::time::Instant;
 
+pub(crate) use self::hidden_keyspace::HiddenKeyspace;
+pub(crate) use self::keyspace_loader::{KeyspaceLoader, LoadOptions, ShardSource};
 use self::load_keyspace::LoadedKeyspace;
-pub(super) use self::load_keyspace::{LoadStats, TtlPolicy, load, visible_digest};
+pub(super) use self::load_keyspace::load;
+pub(super) use self::load_stats::{LoadStats, visible_digest};
 pub(super) use self::plans::RestorePlan;
 use self::preserve_grants::KeyspaceGrants;
 pub(super) use self::replication_policy::{applicable_args, resolve_policy, warn_unused_options};
-pub(super) use self::target_cluster::TargetCluster;
+pub(crate) use self::space_check::report_pauses;
+pub(crate) use self::target_cluster::TargetCluster;
+pub(crate) use self::version_filter::TtlPolicy;
 use super::dest::BackupDestination;
 use crate::app::App;
 use crate::args::RestoreArgs;
@@ -51,17 +63,21 @@ pub(crate) async fn run(app: &mut App<'_>, args: RestoreArgs) -> CommandResult {
     let target = TargetCluster::connect(app).await?;
     let plans = plans::build(&args, &manifest, &target)?;
     Box::pin(check_target(app, &target, &plans, &args)).await?;
-    let ttl_policy = if args.keep_expired {
-        TtlPolicy::KeepExpired
-    } else {
-        TtlPolicy::SkipExpired
+    let options = LoadOptions {
+        operation: "restore",
+        ttl_policy: if args.keep_expired {
+            TtlPolicy::KeepExpired
+        } else {
+            TtlPolicy::SkipExpired
+        },
+        has_digests: false,
     };
     let bar = super::progress_bar(app.out);
     let mut started = Vec::new();
     let admin = target.client.admin();
     let loaded = tokio::select! {
-        never = Box::pin(space_check::report_pauses(app.out, &bar, &admin, &plans)) => match never {},
-        loaded = load(&dest, &target, &bar, &plans, ttl_policy, &mut started) => loaded,
+        never = Box::pin(report_pauses(app.out, &bar, &admin, space_check::zones(&plans))) => match never {},
+        loaded = load(&dest, &target, &bar, &plans, options, &mut started) => loaded,
         signal = signals.next() => Err(Failure::signalled(signal)),
     };
     bar.finish_and_clear();
@@ -122,13 +138,20 @@ async fn publish_all(
 ) -> Result<bool, Failure> {
     let mut grants_kept = true;
     for (index, keyspace) in restored.iter().enumerate() {
-        match Box::pin(publish_keyspace(app, target, keyspace, replaces_empty)).await {
+        match Box::pin(publish_keyspace(
+            app,
+            target,
+            &keyspace.hidden,
+            replaces_empty,
+        ))
+        .await
+        {
             Ok(kept) => grants_kept &= kept,
             Err(failure) => {
                 let names = restored
                     .iter()
                     .take(index)
-                    .map(|keyspace| keyspace.name.as_str());
+                    .map(|keyspace| keyspace.hidden.name.as_str());
                 let names: Vec<&str> = names.collect();
                 if !names.is_empty() {
                     app.out.note(&format!(
@@ -146,7 +169,7 @@ async fn publish_all(
 async fn publish_keyspace(
     app: &mut App<'_>,
     target: &TargetCluster,
-    keyspace: &LoadedKeyspace<'_>,
+    keyspace: &HiddenKeyspace,
     replaces_empty: bool,
 ) -> Result<bool, Failure> {
     let grants = KeyspaceGrants::fetch(target, &keyspace.name).await?;

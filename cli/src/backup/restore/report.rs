@@ -34,7 +34,7 @@ pub(super) fn print(
         for loaded in restored {
             let from = loaded.from;
             app.out.object(&json!({
-                "keyspace": loaded.name,
+                "keyspace": loaded.hidden.name,
                 "from": from.name,
                 "backup": manifest.id.to_string(),
                 "cut_at": json::time(from.cut_time_ms),
@@ -54,7 +54,7 @@ pub(super) fn print(
     let rows = restored.iter().map(|loaded| {
         let (from, keys) = (loaded.from, loaded.stats.keys.to_string());
         [
-            loaded.name.clone(),
+            loaded.hidden.name.clone(),
             keys,
             from.name.clone(),
             json::time(from.cut_time_ms),
@@ -67,7 +67,7 @@ pub(super) fn print(
     ))?;
     for loaded in restored {
         if let Some(gap) = gap(loaded) {
-            let (name, gap) = (&loaded.name, human_format::age(gap));
+            let (name, gap) = (&loaded.hidden.name, human_format::age(gap));
             app.out.line(&format!("keyspace {name} has the state of {gap} before the requested time; later writes are not restored"))?;
         }
         for hint in difference_hints(loaded) {
@@ -128,7 +128,7 @@ pub(super) fn warn_excluded_zones(app: &mut App<'_>, plans: &[RestorePlan<'_>]) 
 
 /// Returns a hint for each kind of value that the restore skipped or changed.
 fn difference_hints(restored: &LoadedKeyspace<'_>) -> Vec<String> {
-    let (name, filtered) = (&restored.name, &restored.stats.filtered);
+    let (name, filtered) = (&restored.hidden.name, &restored.stats.filtered);
     let mut hints = Vec::new();
     if filtered.expired > 0 {
         hints.push(format!(

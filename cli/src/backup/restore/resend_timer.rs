@@ -7,6 +7,9 @@ use std::time::Duration;
 
 const TIMEOUT_MIN: Duration = Duration::from_millis(300);
 
+/// A shard acknowledges nothing of its sorted stream while it builds a table, which can take over a second.
+const SORTED_TIMEOUT_MIN: Duration = Duration::from_secs(2);
+
 /// Leaves a dozen attempts before the restore counts as stalled.
 const TIMEOUT_MAX: Duration = Duration::from_secs(5);
 
@@ -22,6 +25,12 @@ impl ResendTimer {
     pub(super) const fn new() -> Self {
         Self {
             timeout: TIMEOUT_MIN,
+        }
+    }
+
+    pub(super) const fn for_sorted_stream() -> Self {
+        Self {
+            timeout: SORTED_TIMEOUT_MIN,
         }
     }
 

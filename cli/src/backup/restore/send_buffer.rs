@@ -1,14 +1,13 @@
-//! The send buffer for the restored versions of one shard that were written in one zone.
+//! The send buffer of one stream of restored versions, for one zone.
 //!
 //! Invariant: versions are numbered from 1 without gaps, and each is kept until it is acknowledged.
 
 use std::collections::VecDeque;
 
-use meridian_client::proto::admin::v1::RestoreVersion;
-use meridian_client::proto::admin::v1::backup_version::Part;
+use meridian_client::EncodedVersion;
 
-/// Estimated overhead of a version in bytes, in addition to its key and value.
-const VERSION_OVERHEAD_BYTES: usize = 64;
+/// The bytes that a version counts in addition to its encoding, which bounds the number of tiny versions in a batch.
+const VERSION_OVERHEAD_BYTES: usize = 40;
 
 /// Target size of one batch in bytes.
 const BATCH_BYTES: usize = 1 << 20;
@@ -17,7 +16,7 @@ const BATCH_BYTES: usize = 1 << 20;
 /// queued until the shard acknowledges it.
 #[derive(Debug)]
 pub(super) struct VersionSendBuffer {
-    versions: VecDeque<RestoreVersion>,
+    versions: VecDeque<EncodedVersion>,
     /// The sequence number of the first version in the queue.
     first_seq: u64,
     /// The number of versions at the front of the queue that have been sent.
@@ -38,21 +37,12 @@ impl Default for VersionSendBuffer {
     }
 }
 
-fn estimated_size(version: &RestoreVersion) -> usize {
-    let value = version
-        .version
-        .as_ref()
-        .map_or(0, |inner| inner.value.len());
-    let part = version
-        .version
-        .as_ref()
-        .and_then(|inner| inner.part.as_ref());
-    let name = part.map_or(0, Part::encoded_len);
-    VERSION_OVERHEAD_BYTES + version.key.len() + name + value
+const fn estimated_size(version: &EncodedVersion) -> usize {
+    VERSION_OVERHEAD_BYTES + version.size_bytes()
 }
 
 impl VersionSendBuffer {
-    pub(super) fn push(&mut self, version: RestoreVersion) {
+    pub(super) fn push(&mut self, version: EncodedVersion) {
         self.bytes += estimated_size(&version);
         self.versions.push_back(version);
     }
@@ -62,6 +52,11 @@ impl VersionSendBuffer {
         self.bytes
     }
 
+    /// Returns the number of the last version that has left the buffer.
+    pub(super) const fn acknowledged(&self) -> u64 {
+        self.first_seq - 1
+    }
+
     /// Returns whether the unsent versions are enough to fill a batch.
     pub(super) const fn has_full_batch(&self) -> bool {
         self.bytes - self.bytes_sent >= BATCH_BYTES
@@ -69,7 +64,7 @@ impl VersionSendBuffer {
 
     /// Returns the next batch and the sequence number of its first version. An empty batch serves
     /// to poll for acknowledgments.
-    pub(super) fn next_batch(&mut self) -> (u64, Vec<RestoreVersion>) {
+    pub(super) fn next_batch(&mut self) -> (u64, Vec<EncodedVersion>) {
         let first = self.first_seq + u64::try_from(self.sent).unwrap_or(0);
         let (mut batch, mut bytes) = (Vec::new(), 0);
         for version in self.versions.iter().skip(self.sent) {
@@ -111,7 +106,8 @@ impl VersionSendBuffer {
 
 #[cfg(test)]
 mod tests {
-    use meridian_client::proto::admin::v1::BackupVersion;
+    use meridian_client::VersionEncoder;
+    use meridian_client::proto::admin::v1::{BackupVersion, RestoreVersion};
 
     use super::*;
 
@@ -119,13 +115,13 @@ mod tests {
     fn stream_with(versions: usize) -> VersionSendBuffer {
         let mut stream = VersionSendBuffer::default();
         for _ in 0..versions {
-            stream.push(RestoreVersion {
+            stream.push(VersionEncoder::default().encode(&RestoreVersion {
                 key: "k".into(),
                 version: Some(BackupVersion {
                     value: vec![0; 300 << 10].into(),
                     ..BackupVersion::default()
                 }),
-            });
+            }));
         }
         stream
     }

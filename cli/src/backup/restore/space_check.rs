@@ -2,7 +2,7 @@
 //! when the restore pauses for lack of space.
 //!
 //! A backup records only its compressed size, so the check is a lower bound. A restore that runs out
-//! of space after all pauses (`zone_sender`).
+//! of space after all pauses (`load_target`).
 
 use std::convert::Infallible;
 
@@ -47,14 +47,14 @@ pub(super) async fn check(admin: &Admin, plans: &[RestorePlan<'_>]) -> Result<()
     ))))
 }
 
-/// Prints a note whenever copying to a node of `plans` pauses or resumes. Never returns.
-pub(super) async fn report_pauses(
+/// Prints a note whenever copying to a node in `zones` pauses or resumes. Never returns.
+pub(crate) async fn report_pauses(
     out: &mut OutputStreams,
     bar: &ProgressBar,
     admin: &Admin,
-    plans: &[RestorePlan<'_>],
+    zones: Vec<String>,
 ) -> Infallible {
-    let mut pauses = PauseWatcher::new(zones(plans));
+    let mut pauses = PauseWatcher::new(zones);
     loop {
         tokio::time::sleep(copy_pauses::CHECK_INTERVAL).await;
         for line in pauses.poll(admin).await {
@@ -63,7 +63,7 @@ pub(super) async fn report_pauses(
     }
 }
 
-fn zones(plans: &[RestorePlan<'_>]) -> Vec<String> {
+pub(super) fn zones(plans: &[RestorePlan<'_>]) -> Vec<String> {
     plans
         .iter()
         .flat_map(|plan| plan.policy.zones.clone())

@@ -5,12 +5,10 @@
 
 use std::time::{Duration, Instant};
 
-use az::SaturatingAs;
 use meridian_client::proto::admin::v1 as wire;
 use meridian_client::{Client, Error, NodeAdmin, reason};
 
-use super::load_keyspace::LoadedKeyspace;
-use super::plans::RestorePlan;
+use super::hidden_keyspace::HiddenKeyspace;
 use super::replication_policy;
 use crate::app::App;
 use crate::backup::cluster::ClusterOverview;
@@ -25,8 +23,8 @@ const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The cluster into which keyspaces are restored.
-pub(in crate::backup) struct TargetCluster {
-    pub(in crate::backup) client: Client,
+pub(crate) struct TargetCluster {
+    pub(crate) client: Client,
     pub(in crate::backup) cluster: ClusterOverview,
     nodes: ZoneNodes,
     /// The zones in which no node responds.
@@ -34,7 +32,7 @@ pub(in crate::backup) struct TargetCluster {
 }
 
 impl TargetCluster {
-    pub(in crate::backup) async fn connect(app: &mut App<'_>) -> Result<Self, Failure> {
+    pub(crate) async fn connect(app: &mut App<'_>) -> Result<Self, Failure> {
         let client = app.client().await?;
         let cluster = ClusterOverview::fetch(&client.admin()).await?;
         Ok(Self {
@@ -75,33 +73,28 @@ impl TargetCluster {
         unreachable
     }
 
-    /// Creates the keyspace that `plan` restores into, which is hidden from clients while it is
-    /// loaded, and waits until the nodes have learned of it.
-    pub(super) async fn begin_restore(
+    /// Creates a keyspace that is hidden from clients while it is loaded, and waits until the nodes
+    /// have learned of it. With 0 `shards`, the cluster chooses their number.
+    pub(crate) async fn begin_restore(
         &self,
-        plan: &RestorePlan<'_>,
-    ) -> Result<wire::RestoreBeginResponse, Failure> {
+        name: &str,
+        has_hash_tags: bool,
+        shards: u32,
+        policy: &wire::Policy,
+    ) -> Result<HiddenKeyspace, Error> {
         let request = wire::RestoreBeginRequest {
-            name: request_name(&plan.name, plan.from.hash_tags),
-            // Use the same number of shards, so that each shard of the backup maps to one shard of
-            // the keyspace.
-            shards: plan.from.shards.len().saturating_as::<u32>(),
-            policy: Some(plan.policy.clone()),
+            name: request_name(name, has_hash_tags),
+            shards,
+            policy: Some(policy.clone()),
         };
         let call = |node: NodeAdmin| {
             let request = request.clone();
             async move { node.restore_begin(request).await }
         };
         let created = self.nodes.call_any(0, call).await?;
-        if created.shards != request.shards {
-            let (created, expected) = (created.shards, request.shards);
-            return Err(Failure::other(format!(
-                "cannot restore: the new keyspace must have {expected} shards, as in the backup, but the cluster created it with {created} \
-                 shards"
-            )));
-        }
+
         self.wait_for_propagation(created.keyspace).await;
-        Ok(created)
+        Ok(HiddenKeyspace::new(name, policy, created))
     }
 
     /// Polls the first shard of `keyspace` on every node, until no node reports that the keyspace
@@ -130,11 +123,8 @@ impl TargetCluster {
 
     /// Makes a fully restored keyspace available to clients under its name. Then applies the
     /// replication policy change that could not be made during the restore, if there is one.
-    pub(in crate::backup) async fn publish(
-        &self,
-        loaded: &LoadedKeyspace<'_>,
-    ) -> Result<(), Error> {
-        self.send_restore_end(loaded.keyspace, false).await?;
+    pub(crate) async fn publish(&self, loaded: &HiddenKeyspace) -> Result<(), Error> {
+        self.send_restore_end(loaded.id, false).await?;
         let Some(deferred) = &loaded.deferred_policy else {
             return Ok(());
         };
@@ -154,7 +144,7 @@ impl TargetCluster {
 
     /// Aborts the unfinished restore into the keyspace with id `keyspace`, and drops the data
     /// loaded so far.
-    pub(in crate::backup) async fn abort_restore(&self, app: &mut App<'_>, keyspace: u64) {
+    pub(crate) async fn abort_restore(&self, app: &mut App<'_>, keyspace: u64) {
         if let Err(error) = self.send_restore_end(keyspace, true).await {
             app.out.hint(&format!(
                 "note: could not delete the partially restored data, which uses disk space until the next restore under the \

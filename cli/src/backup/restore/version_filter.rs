@@ -13,7 +13,7 @@ use meridian_client::proto::admin::v1::{BackupEntry, BackupVersion, Policy};
 
 /// How a restore treats versions that have an expiry time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::backup) enum TtlPolicy {
+pub(crate) enum TtlPolicy {
     /// Expired versions are skipped.
     SkipExpired,
     /// Expired versions are restored without a TTL.
@@ -116,6 +116,14 @@ impl VersionFilter {
         let winners = lww_winners(kept);
         stats.lww_losers += u64::try_from(before - live(&winners)).unwrap_or(0);
         winners
+    }
+
+    /// Returns whether a read finds the key once `versions`, a result of `apply`, are restored.
+    pub(super) fn has_visible(&self, versions: &[BackupVersion]) -> bool {
+        match versions {
+            [only] => !only.deleted,
+            _ => !self.visible(versions).is_empty(),
+        }
     }
 
     /// Returns the versions that a read should return once `versions` are restored.

@@ -1,208 +1,239 @@
-//! Sends the restored versions of one shard to one zone, with flow control and retransmission.
+//! Sends the streams of one shard to one zone, with flow control and retransmission.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
-use meridian_client::proto::admin::v1 as wire;
-use meridian_client::{Error, NodeAdmin, reason};
+use meridian_client::EncodedVersion;
 
+use super::load_target::{LoadTarget, StreamId, StreamMessage};
 use super::resend_timer::{ResendTimer, poll_interval};
 use super::send_buffer::VersionSendBuffer;
-use super::split_maps;
-use crate::backup::zone_nodes::{ZoneNodes, disk_full_error, last_reason};
+use crate::backup::zone_nodes::ZoneNodes;
 use crate::exit::Failure;
 use crate::human_format;
 
-/// Maximum number of unacknowledged bytes in each of a shard's send buffers. There is one buffer
-/// for each zone in which versions were originally written. This size is enough to keep a shard's
-/// Raft group busy over an intercontinental link.
+/// Maximum number of unacknowledged bytes of each stream. This size is enough to keep a shard's Raft
+/// group busy over an intercontinental link.
 const WINDOW_BYTES: usize = 4 << 20;
 
-/// The restore fails if a zone acknowledges nothing for this long.
+/// The load fails if a zone makes no progress for this long.
 const STALL_TIMEOUT: Duration = Duration::from_mins(1);
 
-/// The restore fails, and frees its space, if a zone stays short of disk space for this long.
-const PAUSE_TIMEOUT: Duration = Duration::from_mins(10);
+/// A zone that reports fewer versions than it has acknowledged for this long has lost them. A new
+/// leader does so only until it has applied its log.
+const LOSS_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Interval between attempts while a zone is short of disk space.
-const PAUSE_RETRY_INTERVAL: Duration = Duration::from_secs(1);
-
-/// The keyspace into which a restore loads its data, and the zones that must receive that data. The
-/// keyspace is hidden from clients until the restore completes.
-pub(super) struct LoadTarget {
-    pub(super) keyspace: u64,
-    /// The zones that must each be sent all versions.
-    pub(super) zones: Vec<ZoneNodes>,
-    pub(super) nonce: u64,
-    /// The time before which the restored keyspace has no record of op ids. Retries of older writes
-    /// fail with `OUTCOME_UNKNOWN`.
-    pub(super) op_floor_ms: u64,
+/// The reason why a shard was not sent completely.
+pub(super) enum SendError {
+    /// The zone has lost versions that are no longer buffered, so the shard must be read again.
+    VersionsLost {
+        zone: String,
+    },
+    Failed(Failure),
 }
 
-/// Sends the versions of one shard to one zone, and tracks which of them the zone has acknowledged.
+impl From<Failure> for SendError {
+    fn from(failure: Failure) -> Self {
+        Self::Failed(failure)
+    }
+}
+
+/// Sends the versions of one shard to one zone.
 pub(super) struct ZoneSender<'a> {
+    route: Route<'a>,
+    streams: BTreeMap<StreamId, StreamSender<'a>>,
+}
+
+#[derive(Clone, Copy)]
+struct Route<'a> {
     target: &'a LoadTarget,
     nodes: &'a ZoneNodes,
     shard: u32,
-    /// The unacknowledged versions, by the zone in which they were originally written.
-    streams: BTreeMap<String, VersionSendBuffer>,
-    resend: ResendTimer,
-    op_floor_ms: u64,
 }
 
 impl<'a> ZoneSender<'a> {
-    /// Returns a sender for `shard` in each zone of `target`.
-    pub(super) fn for_each_zone(target: &'a LoadTarget, shard: u32) -> Vec<Self> {
-        let zones = target.zones.iter();
-        let senders = zones.map(|nodes| Self {
-            target,
-            nodes,
-            shard,
+    pub(super) const fn new(target: &'a LoadTarget, nodes: &'a ZoneNodes, shard: u32) -> Self {
+        Self {
+            route: Route {
+                target,
+                nodes,
+                shard,
+            },
             streams: BTreeMap::new(),
-            resend: ResendTimer::new(),
-            op_floor_ms: 0,
-        });
-        senders.collect()
-    }
-
-    pub(super) fn push(&mut self, key: &Bytes, versions: &[wire::BackupVersion]) {
-        for message in versions
-            .iter()
-            .flat_map(|version| split_maps::restore_versions(key, version))
-        {
-            let zone = message.version.as_ref().map(|version| version.zone.clone());
-            self.streams
-                .entry(zone.unwrap_or_default())
-                .or_default()
-                .push(message);
         }
     }
 
-    /// Returns whether any of the send buffers has enough unsent versions to fill a batch.
+    fn stream(&mut self, id: &StreamId) -> &mut StreamSender<'a> {
+        let stream = self.streams.entry(id.clone());
+        stream.or_insert_with(|| StreamSender::new(self.route, id.clone()))
+    }
+
+    pub(super) fn push(&mut self, stream: &StreamId, version: EncodedVersion) {
+        self.stream(stream).buffer.push(version);
+    }
+
+    /// Returns whether any stream has enough unsent versions to fill a batch.
     pub(super) fn has_full_batch(&self) -> bool {
-        self.streams.values().any(VersionSendBuffer::has_full_batch)
+        self.streams
+            .values()
+            .any(|stream| stream.buffer.has_full_batch())
     }
 
-    /// Sends a batch from each send buffer that can fill one, and waits for acknowledgments if a
-    /// buffer holds more than `WINDOW_BYTES`.
-    pub(super) async fn send(&mut self) -> Result<(), Failure> {
-        let mut streams = std::mem::take(&mut self.streams);
-        for (zone, stream) in &mut streams {
-            if stream.has_full_batch() {
-                self.send_batch(zone, stream).await?;
+    /// Sends a batch of each stream that can fill one, and waits for acknowledgments if a stream
+    /// holds more than `WINDOW_BYTES`.
+    pub(super) async fn send(&mut self) -> Result<(), SendError> {
+        for stream in self.streams.values_mut() {
+            if stream.buffer.has_full_batch() {
+                stream.send_batch(false).await?;
             }
-            if stream.bytes() > WINDOW_BYTES {
-                self.drain_to(zone, stream, WINDOW_BYTES / 2).await?;
+            if stream.buffer.bytes() > WINDOW_BYTES {
+                stream.drain(DrainGoal::HalfWindow).await?;
             }
-        }
-        self.streams = streams;
-        Ok(())
-    }
-
-    /// Waits until the zone has acknowledged all versions, and has stored `op_floor_ms`, the time
-    /// before which the restored keyspace cannot deduplicate retried writes.
-    pub(super) async fn finish(&mut self) -> Result<(), Failure> {
-        let mut streams = std::mem::take(&mut self.streams);
-        // Ensure that there is at least one stream, because a shard without keys also needs the op
-        // id floor.
-        streams.entry(String::new()).or_default();
-        for (zone, stream) in &mut streams {
-            self.drain_to(zone, stream, 0).await?;
         }
         Ok(())
     }
 
-    /// Sends and resends the versions of `stream` until at most `bytes_max` bytes are
-    /// unacknowledged. If `bytes_max` is 0, also waits until the shard has stored `op_floor_ms`,
-    /// the time before which it cannot deduplicate retried writes.
-    async fn drain_to(
-        &mut self,
-        zone: &str,
-        stream: &mut VersionSendBuffer,
-        bytes_max: usize,
-    ) -> Result<(), Failure> {
+    /// Waits until all versions are readable in the zone, and the shard has stored its op id floor.
+    pub(super) async fn finish(mut self) -> Result<(), SendError> {
+        // A shard without merged versions also needs the op id floor.
+        self.stream(&StreamId::Merged(String::new()));
+
+        for stream in self.streams.values_mut() {
+            stream.drain(DrainGoal::Complete).await?;
+        }
+        Ok(())
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum DrainGoal {
+    /// At most half of the window is unacknowledged.
+    HalfWindow,
+    /// All versions are readable, and the op id floor is stored if the stream carries it.
+    Complete,
+}
+
+/// The unacknowledged versions of one stream, and the state that the zone last reported for it.
+struct StreamSender<'a> {
+    route: Route<'a>,
+    id: StreamId,
+    buffer: VersionSendBuffer,
+    resend: ResendTimer,
+    loaded: u64,
+    lacks_op_floor: bool,
+    /// The time since which the zone has reported fewer versions than it had acknowledged.
+    behind_since: Option<Instant>,
+}
+
+/// The outcome of one request.
+struct Exchange {
+    /// Whether the zone has received or loaded more versions, or has ended a pause.
+    has_progress: bool,
+    is_poll: bool,
+}
+
+impl<'a> StreamSender<'a> {
+    fn new(route: Route<'a>, id: StreamId) -> Self {
+        Self {
+            route,
+            buffer: VersionSendBuffer::default(),
+            resend: match id {
+                StreamId::Sorted => ResendTimer::for_sorted_stream(),
+                StreamId::Merged(_) => ResendTimer::new(),
+            },
+            id,
+            loaded: 0,
+            lacks_op_floor: true,
+            behind_since: None,
+        }
+    }
+
+    const fn has_reached(&self, goal: DrainGoal) -> bool {
+        match goal {
+            DrainGoal::HalfWindow => self.buffer.bytes() <= WINDOW_BYTES / 2,
+            DrainGoal::Complete => {
+                let is_loaded =
+                    self.buffer.bytes() == 0 && self.loaded >= self.buffer.acknowledged();
+                is_loaded && !self.lacks_op_floor
+            }
+        }
+    }
+
+    /// Sends, resends and polls until `goal` is reached.
+    async fn drain(&mut self, goal: DrainGoal) -> Result<(), SendError> {
         let started = Instant::now();
         let (mut progress_at, mut sent_at) = (started, started);
-        let is_drained = |this: &Self, stream: &VersionSendBuffer| {
-            let has_floor = this.op_floor_ms >= this.target.op_floor_ms;
-            stream.bytes() <= bytes_max && (has_floor || bytes_max > 0)
-        };
-        while !is_drained(self, stream) {
-            let (has_progress, is_poll) = self.send_batch(zone, stream).await?;
-            if has_progress {
+        while !self.has_reached(goal) {
+            let is_flush = goal == DrainGoal::Complete && self.buffer.bytes() == 0;
+            let exchange = self.send_batch(is_flush).await?;
+
+            if exchange.has_progress {
                 (progress_at, sent_at) = (Instant::now(), Instant::now());
             } else if self.resend.try_resend(sent_at.elapsed()) {
-                stream.rewind();
+                self.buffer.rewind();
                 sent_at = Instant::now();
             }
             if progress_at.elapsed() > STALL_TIMEOUT {
-                return Err(self.stalled_error());
+                return Err(self.stalled_error().into());
             }
-            if is_poll {
+
+            if exchange.is_poll && !self.has_reached(goal) {
                 tokio::time::sleep(poll_interval(started.elapsed())).await;
             }
         }
         Ok(())
     }
 
-    /// Sends the next batch of `stream`. Returns whether the response acknowledged more versions
-    /// or ended a pause, and whether the batch was empty and thus only a poll.
-    async fn send_batch(
-        &mut self,
-        zone: &str,
-        stream: &mut VersionSendBuffer,
-    ) -> Result<(bool, bool), Error> {
-        let (first, versions) = stream.next_batch();
+    /// Sends the next batch, which is empty if all versions have been sent.
+    async fn send_batch(&mut self, is_flush: bool) -> Result<Exchange, SendError> {
+        let Route {
+            target,
+            nodes,
+            shard,
+        } = self.route;
+        let (first, versions) = self.buffer.next_batch();
         let is_poll = versions.is_empty();
-        let request = wire::RestoreWriteRequest {
-            keyspace: self.target.keyspace,
-            shard: self.shard,
-            zone: zone.to_owned(),
-            nonce: self.target.nonce,
+        let message = StreamMessage {
+            shard,
+            stream: &self.id,
             first,
             versions,
-            op_floor_ms: self.target.op_floor_ms,
+            is_flush,
         };
-        let call = |node: NodeAdmin| {
-            let request = request.clone();
-            async move { node.restore_write(request).await }
-        };
-        let node_index = usize::try_from(self.shard).unwrap_or(0);
-        let mut paused_at = None;
-        let response = loop {
-            match self.nodes.call_any(node_index, &call).await {
-                Err(error) if last_reason(&error) == reason::DISK_FULL => {}
-                result => break result?,
-            }
-            if paused_at.get_or_insert_with(Instant::now).elapsed() > PAUSE_TIMEOUT {
-                return Err(self.out_of_space_error());
-            }
-            tokio::time::sleep(PAUSE_RETRY_INTERVAL).await;
-        };
+        let progress = Box::pin(target.send(nodes, &message))
+            .await
+            .map_err(Failure::from)?;
 
-        self.op_floor_ms = response.op_floor_ms;
-        Ok((
-            stream.acknowledge(response.received) || paused_at.is_some(),
+        self.check_no_loss(progress.received)?;
+        let has_received_more = self.buffer.acknowledge(progress.received);
+        let has_loaded_more = progress.loaded > self.loaded;
+        (self.loaded, self.lacks_op_floor) = (progress.loaded, progress.lacks_op_floor);
+        Ok(Exchange {
+            has_progress: has_received_more || has_loaded_more || progress.was_paused,
             is_poll,
-        ))
+        })
     }
 
-    fn out_of_space_error(&self) -> Error {
-        disk_full_error(format!(
-            "the restore was abandoned: a node in zone {} has been short of disk space for {}; add disk space or delete data, and \
-             restore again",
-            self.nodes.zone(),
-            human_format::age(PAUSE_TIMEOUT)
-        ))
+    fn check_no_loss(&mut self, received: u64) -> Result<(), SendError> {
+        if received >= self.buffer.acknowledged() {
+            self.behind_since = None;
+        } else if self.behind_since.get_or_insert_with(Instant::now).elapsed() > LOSS_TIMEOUT {
+            let zone = self.route.nodes.zone().to_owned();
+            return Err(SendError::VersionsLost { zone });
+        }
+        Ok(())
     }
 
     fn stalled_error(&self) -> Failure {
+        let Route {
+            target,
+            nodes,
+            shard,
+        } = self.route;
+        let (operation, zone) = (target.operation, nodes.zone());
         Failure::other(format!(
-            "the restore stalled: sending data to zone {} (shard {}) has made no progress for {}; check `kv status`, or use --zones \
-             to restore to the reachable zones only",
-            self.nodes.zone(),
-            self.shard,
+            "the {operation} stalled: sending data to zone {zone} (shard {shard}) has made no progress for {}; check `kv status`, \
+             or use --zones to {operation} to the reachable zones only",
             human_format::age(STALL_TIMEOUT)
         ))
     }

@@ -10,6 +10,7 @@ mod ordering;
 mod partial;
 mod point_in_time;
 mod s3_server;
+mod sorted_stream;
 mod truthful_results;
 mod workload_identity;
 

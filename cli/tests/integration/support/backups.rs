@@ -4,11 +4,13 @@
 //! reports to a backup is the number of changes so far.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use meridian_client::proto::admin::v1 as admin;
 use meridian_client::proto::admin::v1::backups_server::Backups;
 use meridian_client::proto::kv::v1 as kv;
-use meridian_client::proto::routing::shard_of;
+use meridian_client::proto::routing::{HASH_TAGS_SUFFIX, hash_tag, shard_of};
+use tokio::sync::Notify;
 use tonic::{Request, Response, Status};
 
 use super::{MockNode, MockNodeState, UnaryResult, error_status};
@@ -29,9 +31,17 @@ pub(crate) struct BackupState {
     /// The number of upcoming backup reads that fail with `VIEW_LOST`, as if the node had lost the
     /// snapshot being backed up. Reads of shard 0 are not affected.
     pub(crate) reads_to_fail: usize,
-    /// The number of upcoming `RestoreWrite` requests whose data the mock discards, as if it were
-    /// lost in transit.
+    /// The number of upcoming `RestoreWrite` and `RestoreLoad` requests whose data the mock
+    /// discards, as if it were lost in transit.
     pub(crate) writes_to_drop: usize,
+    /// The error with which `RestoreLoad` fails, if the cluster does not support it.
+    pub(crate) load_error: Option<fn() -> Status>,
+    /// The number of upcoming flushes at which the shard loses its sorted stream, as with its disk.
+    pub(crate) flushes_to_lose: usize,
+    /// The number of versions that `RestoreLoad` has made readable.
+    pub(crate) versions_loaded: usize,
+    /// Notified by each `RestoreLoad`.
+    pub(crate) load_called: Arc<Notify>,
     /// The number of keys that the mock has sent in response to backup reads.
     pub(crate) entries_sent: usize,
     /// A keyspace that appears in the topology, but is deleted before it can be read.
@@ -52,10 +62,19 @@ type VersionsByKey = BTreeMap<Vec<u8>, Vec<admin::BackupVersion>>;
 #[derive(Default)]
 struct PendingRestore {
     name: String,
+    shards: u32,
     versions: VersionsByKey,
+    sorted: BTreeMap<u32, SortedStream>,
     /// The sequence number of the last version that the restore has received, for each shard and
     /// each zone in which versions were originally written.
     received: BTreeMap<(u32, String), u64>,
+}
+
+/// The versions that one shard has received through `RestoreLoad`. They become readable only on a flush.
+#[derive(Default)]
+struct SortedStream {
+    versions: Vec<admin::RestoreVersion>,
+    loaded: usize,
 }
 
 fn to_backup_version(sibling: &kv::Sibling) -> admin::BackupVersion {
@@ -174,6 +193,50 @@ impl MockNodeState {
         Ok(before)
     }
 
+    fn apply_restore_load(
+        &mut self,
+        load: admin::RestoreLoadRequest,
+    ) -> Result<admin::RestoreLoadResponse, Status> {
+        let backups = &mut self.backups;
+        backups.load_called.notify_one();
+        if let Some(error) = backups.load_error {
+            return Err(error());
+        }
+        let pending = backups.pending.get_mut(&load.keyspace);
+        let pending =
+            pending.ok_or_else(|| error_status(tonic::Code::NotFound, "KEYSPACE_NOT_FOUND"))?;
+        let stream = pending.sorted.entry(load.shard).or_default();
+        let before = admin::RestoreLoadResponse {
+            received: stream.versions.len() as u64,
+            loaded: stream.loaded as u64,
+        };
+
+        let has_hash_tags = pending.name.ends_with(HASH_TAGS_SUFFIX);
+        for admin::RestoreVersion { key, .. } in &load.versions {
+            let hashed = if has_hash_tags { hash_tag(key) } else { key };
+            assert_eq!(shard_of(hashed, pending.shards), load.shard);
+        }
+        if backups.writes_to_drop > 0 && !load.versions.is_empty() {
+            backups.writes_to_drop -= 1;
+        } else if load.first == before.received + 1 {
+            stream.versions.extend(load.versions);
+            assert!(stream.versions.is_sorted_by(|one, next| one.key < next.key));
+        }
+
+        if load.flush && backups.flushes_to_lose > 0 && !stream.versions.is_empty() {
+            backups.flushes_to_lose -= 1;
+            *stream = SortedStream::default();
+        } else if load.flush {
+            for sent in stream.versions.iter().skip(stream.loaded) {
+                let versions = pending.versions.entry(sent.key.to_vec()).or_default();
+                versions.extend(sent.version.clone());
+                backups.versions_loaded += 1;
+            }
+            stream.loaded = stream.versions.len();
+        }
+        Ok(before)
+    }
+
     fn end_restore(&mut self, end: &admin::RestoreEndRequest) {
         let Some(pending) = self.backups.pending.remove(&end.keyspace) else {
             return;
@@ -217,8 +280,14 @@ impl Backups for MockNode {
         let params = request.into_inner();
         let mut state = self.state.lock().unwrap();
         let keyspace = u64::try_from(state.backups.pending.len()).unwrap() + 9;
+        let shards = if params.shards == 0 {
+            SHARDS
+        } else {
+            params.shards
+        };
         let pending = PendingRestore {
             name: params.name,
+            shards,
             ..PendingRestore::default()
         };
         state.backups.pending.insert(keyspace, pending);
@@ -228,7 +297,7 @@ impl Backups for MockNode {
         }
         Ok(Response::new(admin::RestoreBeginResponse {
             keyspace,
-            shards: params.shards,
+            shards,
             policy: Some(policy),
         }))
     }
@@ -248,9 +317,12 @@ impl Backups for MockNode {
 
     async fn restore_load(
         &self,
-        _request: Request<admin::RestoreLoadRequest>,
-    ) -> Result<Response<admin::RestoreLoadResponse>, Status> {
-        Err(Status::unimplemented("RestoreLoad"))
+        request: Request<admin::RestoreLoadRequest>,
+    ) -> UnaryResult<admin::RestoreLoadResponse> {
+        let mut state = self.state.lock().unwrap();
+        state
+            .apply_restore_load(request.into_inner())
+            .map(Response::new)
     }
 
     async fn restore_end(

@@ -314,7 +314,7 @@ fn put_error(key: &[u8]) -> kv::Error {
     }
 }
 
-fn error_status(code: tonic::Code, reason: &str) -> Status {
+pub(crate) fn error_status(code: tonic::Code, reason: &str) -> Status {
     let effect = HashMap::from([("effect".to_owned(), "none".to_owned())]);
     let details = ErrorDetails::with_error_info(reason, "meridian", effect);
     Status::with_error_details(code, "refused", details)
