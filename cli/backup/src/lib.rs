@@ -32,6 +32,7 @@ mod inventory;
 mod keyspace_settings;
 mod last_writer_wins;
 mod manifest;
+mod member_fields;
 mod merge;
 mod object;
 pub mod paths;
@@ -46,6 +47,7 @@ pub use manifest::{
     BackupLayer, FORMAT, FORMAT_ENCRYPTED_DESTINATION, FORMAT_WITH_MAPS, KeyspaceManifest,
     LAYERS_MAX, LogPosition, Manifest, MissingKeyspace, ObjectRef, ShardManifest, key_fingerprint,
 };
+pub use member_fields::{is_reserved_field, is_reserved_key, member_field};
 pub use merge::{LayerMerger, MergeStep};
 pub use object::{EncodedObject, FrameReader, ObjectEncoder};
 pub use source_cluster::SourceCluster;

@@ -7,13 +7,13 @@ use super::{ClusterCommand, ExportArgs, RangeArgs};
 
 impl ClusterCommand {
     /// Returns whether the command's requests wait for the user's rate limit. Those that make only one report it
-    /// instead, and an import has its own flow control.
+    /// instead, and an import by puts has its own flow control.
     pub(crate) const fn waits_for_rate_limit(&self) -> bool {
         let is_single = matches!(
             self,
             Self::Put(_) | Self::Get(_) | Self::Ttl(_) | Self::Expire(_) | Self::Counter(_)
         ) || matches!(self, Self::Delete(delete) if delete.key.is_some());
-        !is_single && !matches!(self, Self::Import(_))
+        !is_single && !matches!(self, Self::Import(import) if !import.creation.create)
     }
 
     /// Returns whether the command consumes standard input.
@@ -38,7 +38,7 @@ impl ClusterCommand {
                 | Self::Backup(_)
                 | Self::Restore(_)
                 | Self::Kubernetes(_)
-        )
+        ) || matches!(self, Self::Import(import) if import.creation.create)
     }
 
     /// Returns whether the command is an import or export. If interrupted, these commands save

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::{Args, ValueEnum};
 use encoding_rs::Encoding;
 
-use super::RangeArgs;
+use super::{NewKeyspaceArgs, RangeArgs};
 use crate::parse;
 
 #[derive(Clone, Debug, Args)]
@@ -37,7 +37,25 @@ pub(crate) struct ImportArgs {
     #[arg(long, value_name = "TEXT")]
     pub(crate) key_prefix: Option<String>,
     #[command(flatten)]
+    pub(crate) creation: CreationArgs,
+    #[command(flatten)]
     pub(crate) redis: RedisSourceArgs,
+}
+
+/// Options of an import that creates its keyspace.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Args)]
+#[command(next_help_heading = "Import into a new keyspace")]
+pub(crate) struct CreationArgs {
+    /// Create the keyspace that -k names, and load the file in bulk. This is several times faster, and the keyspace appears only
+    /// when it is complete
+    #[arg(long)]
+    pub(crate) create: bool,
+    /// Directory in which the records are sorted. It needs about as much free space as the uncompressed input [default: $TMPDIR,
+    /// or /var/tmp]
+    #[arg(long, value_name = "DIR")]
+    pub(crate) sort_dir: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) keyspace: NewKeyspaceArgs,
 }
 
 /// Options of an import from a running Redis.

@@ -1,9 +1,27 @@
 //! Arguments of `kv keyspace`.
 
-use clap::Subcommand;
+use clap::{Args, Subcommand};
 
 use super::{AlterArgs, ConfirmArgs, PolicyArgs, examples};
 use crate::parse;
+
+/// The options of a new keyspace.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Args)]
+pub(crate) struct NewKeyspaceArgs {
+    #[command(flatten)]
+    pub(crate) policy: PolicyArgs,
+    /// Number of shards, up to 256. Can only be raised later [default: two per worker thread of a node plus one, but at
+    /// least 5]
+    #[arg(long, default_value_t = 0, hide_default_value = true)]
+    pub(crate) shards: u32,
+    /// Store keys with the same hash tag, such as order/{7} and payment/{7}, in one shard. Their transactions are faster, and
+    /// reach other zones as a whole. Cannot be changed later
+    #[arg(long)]
+    pub(crate) hash_tags: bool,
+    /// Reject writes that add data once the keyspace has this size, such as 10GiB [default: none]
+    #[arg(long, value_name = "SIZE", value_parser = super::usage::max_size)]
+    pub(crate) max_size: Option<u64>,
+}
 
 /// The subcommands of `kv keyspace`.
 #[derive(Clone, Debug, Subcommand)]
@@ -15,18 +33,7 @@ pub(crate) enum KeyspaceCommand {
         #[arg(value_parser = parse::name)]
         name: String,
         #[command(flatten)]
-        policy: PolicyArgs,
-        /// Number of shards, up to 256. Can only be raised later [default: two per worker thread of a node plus one, but at
-        /// least 5]
-        #[arg(long, default_value_t = 0, hide_default_value = true)]
-        shards: u32,
-        /// Store keys with the same hash tag, such as order/{7} and payment/{7}, in one shard. Their transactions are faster, and
-        /// reach other zones as a whole. Cannot be changed later
-        #[arg(long)]
-        hash_tags: bool,
-        /// Reject writes that add data once the keyspace has this size, such as 10GiB [default: none]
-        #[arg(long, value_name = "SIZE", value_parser = super::usage::max_size)]
-        max_size: Option<u64>,
+        options: NewKeyspaceArgs,
     },
     /// Change the replication mode or settings of a keyspace while it stays online, and wait for the change to finish
     Alter(AlterArgs),

@@ -49,14 +49,14 @@ pub(crate) use counter::CounterCommand;
 pub(crate) use fault::{FaultArgs, FaultCommand, ZonePairArgs};
 pub(crate) use help_sections::{command_list, command_sections};
 pub(crate) use import_export::{
-    Base64Fields, ExportArgs, ExportFormat, ImportArgs, ImportFormat, InputEncoding, Nulls,
-    ParseArgs, RedisSourceArgs, RowEncoding, TtlUnit,
+    Base64Fields, CreationArgs, ExportArgs, ExportFormat, ImportArgs, ImportFormat, InputEncoding,
+    Nulls, ParseArgs, RedisSourceArgs, RowEncoding, TtlUnit,
 };
 pub(crate) use keys::{
     ConflictsArgs, DeleteArgs, ExpireArgs, GetArgs, KeyArgs, PutArgs, RangeArgs, ResolveArgs,
     ScanArgs, TtlArgs, WriteArgs,
 };
-pub(crate) use keyspace::KeyspaceCommand;
+pub(crate) use keyspace::{KeyspaceCommand, NewKeyspaceArgs};
 pub(crate) use lease_watch::{LeaseAcquireArgs, LeaseCommand, LockArgs, WatchArgs};
 pub(crate) use local_tools::{CompletionsArgs, DemoArgs, ProfileCommand, ShellArgs};
 pub(crate) use map::{MapCommand, MapWriteArgs};

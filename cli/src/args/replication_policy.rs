@@ -57,7 +57,7 @@ pub(crate) enum ConflictPolicy {
     Newest,
 }
 
-#[derive(Clone, Debug, Default, Args)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Args)]
 pub(crate) struct PolicyArgs {
     /// Replication mode [default for a new keyspace: async]
     #[arg(long, value_enum)]

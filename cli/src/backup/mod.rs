@@ -36,7 +36,10 @@ pub(crate) use create::run as create;
 pub(crate) use encryption::keygen;
 pub(crate) use prune::run as prune;
 pub(crate) use rehearse::run as rehearse;
-pub(crate) use restore::run as restore;
+pub(crate) use restore::{
+    HiddenKeyspace, KeyspaceLoader, LoadOptions, ShardSource, TargetCluster, TtlPolicy,
+    report_pauses, run as restore,
+};
 pub(crate) use selector::BackupSelector;
 pub(crate) use show::{list, show, verify};
 
@@ -57,7 +60,7 @@ fn file_error(path: &str, error: &ReadError) -> Failure {
 
 /// Returns the result of a command that has `printed` its report. A closed pipe alone exits with 0,
 /// so it must not hide an `outcome` that is a failure.
-fn conclude(printed: Result<(), Failure>, outcome: CommandResult) -> CommandResult {
+pub(crate) fn conclude(printed: Result<(), Failure>, outcome: CommandResult) -> CommandResult {
     match printed {
         Err(failure) if outcome.is_ok() || !failure.is_broken_pipe() => Err(failure),
         Ok(()) | Err(_) => outcome,

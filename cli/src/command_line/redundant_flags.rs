@@ -5,7 +5,7 @@ use clap::ArgMatches;
 use clap::parser::ValueSource;
 
 /// The id of each redundant flag, the id of the argument that makes it so, and that argument as typed.
-const REDUNDANT: [(&str, &str, &str); 10] = [
+const REDUNDANT: [(&str, &str, &str); 13] = [
     ("wait", "no_wait", "--no-wait"),
     ("wait", "cancel", "--cancel"),
     ("jobs", "key", "a single key"),
@@ -16,6 +16,9 @@ const REDUNDANT: [(&str, &str, &str); 10] = [
     ("resume_file", "verify_only", "--verify-only"),
     ("max_failures", "verify_only", "--verify-only"),
     ("in_flight", "verify_only", "--verify-only"),
+    ("restart", "create", "--create"),
+    ("resume_file", "create", "--create"),
+    ("in_flight", "create", "--create"),
 ];
 
 pub(super) fn warnings(matches: &ArgMatches) -> Vec<String> {
@@ -62,6 +65,7 @@ mod tests {
             ("keyspace alter n --mode sync --no-wait --wait 1s", "--wait"),
             ("promote n --cancel --wait 1s", "--wait"),
             ("import redis://h/0 --verify-only --restart", "--restart"),
+            ("import f --create --restart", "--restart"),
             ("demo --stop --nodes 3", "--nodes"),
         ] {
             let warnings = warnings(line);

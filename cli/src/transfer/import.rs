@@ -5,17 +5,19 @@ use std::collections::BTreeSet;
 use meridian_client::DEFAULT_KEYSPACE;
 use serde_json::Map;
 
+use super::create::FirstImport;
 use super::import_run::{ImportFeed, ImportRun, ProgressStore};
 use super::import_stats::ImportUnit;
 use super::resume::{ImportIdentity, ImportProgress, KeyspaceIdentity, ResumeFile};
 use super::source::ImportSource;
-use super::{format_prompt, import_preview, redis};
+use super::{create_hint, format_prompt, import_preview, redis};
 use crate::app::App;
-use crate::args::{ImportArgs, RedisSourceArgs};
+use crate::args::{CreationArgs, ImportArgs, RedisSourceArgs};
 use crate::exit::{CommandResult, Failure};
 use crate::human_format;
 
 pub(crate) async fn run(app: &mut App<'_>, args: ImportArgs) -> CommandResult {
+    check_creation_options(&args)?;
     if let Some(url) = redis::as_url(&args.file) {
         return Box::pin(redis::import(app, &args, url)).await;
     }
@@ -26,6 +28,12 @@ pub(crate) async fn run(app: &mut App<'_>, args: ImportArgs) -> CommandResult {
             "--verify, --verify-only, --allow-skipped, --this-node-only and the --redis options apply only to an import from redis://HOST:PORT/DB",
         ));
     }
+
+    let first_import = if args.creation.create && !args.preview {
+        Some(Box::pin(FirstImport::prepare(app, &args)).await?)
+    } else {
+        None
+    };
     let (source, args) = format_prompt::open_source(app, args).await?;
     for warning in source
         .unused_option_warnings(&args.parsing)
@@ -38,12 +46,38 @@ pub(crate) async fn run(app: &mut App<'_>, args: ImportArgs) -> CommandResult {
         return import_preview::print_full(app, &source);
     }
     import_preview::print_intro(app, &source);
+    if let Some(first_import) = first_import {
+        return Box::pin(first_import.run(app, &args, source)).await;
+    }
+
     let client = app.client().await?;
     let keyspace = app.settings.keyspace.as_deref().unwrap_or(DEFAULT_KEYSPACE);
     let destination = KeyspaceIdentity::fetch(&client, keyspace).await?;
+    Box::pin(create_hint::print(
+        app.out,
+        &client,
+        keyspace,
+        &source.findings,
+    ))
+    .await;
     let mut import = ImportRun::new(client, &args, file_feed(app, &args, source, destination)?);
     let end = import.transfer(app.out).await?;
     import.report(app.out, end, Map::new())
+}
+
+fn check_creation_options(args: &ImportArgs) -> Result<(), Failure> {
+    let message = if !args.creation.create && args.creation != CreationArgs::default() {
+        "--sort-dir and the options of a new keyspace, such as --mode and --shards, apply only with --create; to change an existing \
+         keyspace, use `kv keyspace alter`"
+    } else if args.creation.create && redis::as_url(&args.file).is_some() {
+        "--create applies only to a file; to copy a running Redis, run `kv keyspace create` and import without --create"
+    } else if args.creation.create && args.if_absent {
+        "--create keeps the last record of each key, and --if-absent the first; omit --if-absent, or run `kv keyspace create` and \
+         import without --create"
+    } else {
+        return Ok(());
+    };
+    Err(Failure::usage(message))
 }
 
 fn file_feed(

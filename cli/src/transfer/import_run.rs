@@ -26,12 +26,10 @@ use super::sibling_tracker::SiblingTracker;
 use super::source::{EntryReceiver, ParsedEntry, RecordParseError};
 use crate::args::ImportArgs;
 use crate::exit::{CommandResult, CommandStatus, Failure};
+use crate::human_format;
 use crate::output_streams::OutputStreams;
-use crate::{human_format, json};
 
 const SAVE_INTERVAL: Duration = Duration::from_millis(500);
-/// Maximum number of failures that are reported individually. Further failures are only counted.
-const REPORTED_FAILURES_MAX: u64 = 50;
 /// Number of failures after which the import stops, unless `--max-failures` sets another limit.
 const DEFAULT_FAILURES_MAX: u64 = 1000;
 
@@ -301,17 +299,9 @@ impl ImportRun {
         reason: &str,
         message: &str,
     ) {
-        self.stats.failed += 1;
-        if self.stats.failed > REPORTED_FAILURES_MAX {
-            return;
+        if let Some(failure) = self.stats.count_failure(number, reason, message) {
+            self.bar.suspend(|| failure.print(out));
         }
-        let message = self.unit.locate(number, message);
-        let text = if out.json {
-            json::local_error(reason, &message).to_string()
-        } else {
-            message
-        };
-        self.bar.suspend(|| out.note(&text));
     }
 
     fn tick(&self) -> Result<(), Failure> {

@@ -9,6 +9,9 @@ use crate::exit::Failure;
 use crate::human_format;
 use crate::output_streams::OutputStreams;
 
+/// Maximum number of failures that are reported individually. Further failures are only counted.
+const REPORTED_FAILURES_MAX: u64 = 50;
+
 /// The unit in which an import counts its input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ImportUnit {
@@ -51,6 +54,22 @@ pub(super) enum StopReason {
     ReadFailed(String),
 }
 
+/// A record that was not imported.
+pub(super) struct FailedRecord {
+    reason: String,
+    message: String,
+}
+
+impl FailedRecord {
+    pub(super) fn print(&self, out: &mut OutputStreams) {
+        if out.json {
+            out.note(&crate::json::local_error(&self.reason, &self.message).to_string());
+        } else {
+            out.note(&self.message);
+        }
+    }
+}
+
 #[derive(Debug)]
 pub(super) struct ImportStats {
     /// The number of records stored, including those stored by earlier runs.
@@ -80,6 +99,20 @@ impl ImportStats {
             unit,
             started_at: Instant::now(),
         }
+    }
+
+    /// Counts the failure of the record `number`. Returns it if it is among those that are reported individually.
+    pub(super) fn count_failure(
+        &mut self,
+        number: u64,
+        reason: &str,
+        message: &str,
+    ) -> Option<FailedRecord> {
+        self.failed += 1;
+        (self.failed <= REPORTED_FAILURES_MAX).then(|| FailedRecord {
+            reason: reason.to_owned(),
+            message: self.unit.locate(number, message),
+        })
     }
 
     pub(super) fn report(

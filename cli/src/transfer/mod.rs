@@ -1,6 +1,8 @@
 //! The `kv import` and `kv export` commands, which copy records between a keyspace and a file,
 //! or from a running Redis.
 
+mod create;
+mod create_hint;
 mod export;
 mod export_destination;
 mod flow_control;

@@ -11,6 +11,11 @@ use crate::args::ExportFormat;
 use crate::human_format;
 use crate::json::{set_bytes, set_fields, set_members, time};
 
+/// The limits of the nodes, which docs/reference/limits.md explains.
+pub(super) const NAME_BYTES_MAX: usize = 4096;
+pub(super) const VALUE_BYTES_MAX: usize = 1 << 20;
+pub(super) const MEMBERS_MAX: usize = 1_000_000;
+
 /// A key and one of its values, as read from an import file or written to an export file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Record {

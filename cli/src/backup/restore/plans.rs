@@ -1,7 +1,6 @@
 //! Plans a restore: selects the backup, the keyspaces to restore, and their names and policies.
 
 use meridian_backup::{KeyspaceManifest, Manifest};
-use meridian_client::ScanQuery;
 use meridian_client::proto::admin::v1 as wire;
 
 use super::super::cluster::{self, ClusterOverview};
@@ -11,6 +10,7 @@ use super::target_cluster::TargetCluster;
 use crate::app::App;
 use crate::args::RestoreArgs;
 use crate::backup::find_backups;
+use crate::commands::keyspaces::has_no_keys;
 use crate::exit::Failure;
 use crate::human_format;
 use crate::output_streams::OutputStreams;
@@ -218,15 +218,5 @@ async fn is_empty(app: &mut App<'_>, keyspace: &wire::Keyspace) -> Result<bool, 
     let nearest = app.client().await?.zone();
     let zone = cluster::preferred_zone(&policy, &nearest);
     let client = cluster::zone_client(app, &zone, &keyspace.name).await?;
-    let mut scan = client.scan(ScanQuery {
-        page_size: 1,
-        keys_only: true,
-        ..ScanQuery::default()
-    });
-    while let Some(page) = scan.next_page().await? {
-        if !page.entries.is_empty() {
-            return Ok(false);
-        }
-    }
-    Ok(true)
+    Ok(has_no_keys(&client).await?)
 }

@@ -43,6 +43,26 @@ impl TargetCluster {
         })
     }
 
+    /// Returns whether a keyspace called `name` existed when the connection was made.
+    pub(crate) fn has_keyspace(&self, name: &str) -> bool {
+        self.cluster.keyspace(name).is_some()
+    }
+
+    /// Fails if a zone that must receive the data of `keyspace` is unreachable.
+    pub(crate) fn check_reachable(&self, keyspace: &HiddenKeyspace) -> Result<(), Failure> {
+        let zones = keyspace.receiving_zones(&self.client.zone());
+        let Some(zone) = zones
+            .iter()
+            .find(|zone| self.unreachable_zones.contains(zone))
+        else {
+            return Ok(());
+        };
+        Err(Failure::WithAdvice {
+            error: zone_nodes::unreachable_error(zone),
+            advice: "select the reachable zones with --zones and --home, and add the others later with `kv keyspace alter`".to_owned(),
+        })
+    }
+
     /// Rejects a `policy` that is invalid, or under which unreachable zones would prevent
     /// `keyspace` from ever becoming available.
     pub(in crate::backup) fn validate_policy(
@@ -147,8 +167,8 @@ impl TargetCluster {
     pub(crate) async fn abort_restore(&self, app: &mut App<'_>, keyspace: u64) {
         if let Err(error) = self.send_restore_end(keyspace, true).await {
             app.out.hint(&format!(
-                "note: could not delete the partially restored data, which uses disk space until the next restore under the \
-                 same keyspace name: {error}"
+                "note: could not delete the partially loaded data, which uses disk space until the next restore or `kv import \
+                 --create` under the same keyspace name: {error}"
             ));
         }
     }

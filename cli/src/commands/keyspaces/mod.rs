@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use meridian_client::proto::admin::v1 as wire;
 use meridian_client::proto::routing::HASH_TAGS_SUFFIX;
-use meridian_client::{Admin, ErrorKind};
+use meridian_client::{Admin, Client, Error, ErrorKind, ScanQuery};
 
 use super::confirm;
 use super::control::catalog_survey::CatalogSurvey;
@@ -33,20 +33,14 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 pub(crate) async fn run(app: &mut App<'_>, command: KeyspaceCommand) -> CommandResult {
     let admin = app.client().await?.admin();
     match command {
-        KeyspaceCommand::Create {
-            name,
-            policy,
-            shards,
-            hash_tags,
-            max_size,
-        } => {
+        KeyspaceCommand::Create { name, options } => {
             let request = wire::KeyspaceCreateRequest {
-                name: request_name(&name, hash_tags),
+                name: request_name(&name, options.hash_tags),
                 mode: String::new(),
-                shards,
-                policy: Some(policy.to_wire()),
+                shards: options.shards,
+                policy: Some(options.policy.to_wire()),
             };
-            Box::pin(create(app, &admin, request, max_size)).await
+            Box::pin(create(app, &admin, request, options.max_size)).await
         }
         KeyspaceCommand::Alter(args) => Box::pin(change(app, &admin, args)).await,
         KeyspaceCommand::Show { name } => {
@@ -114,12 +108,25 @@ async fn create(
     let created = Box::pin(created).await?.keyspace;
     control::await_propagation(app, admin).await;
 
-    if let Some((keyspace, max_bytes)) = created.as_ref().zip(max_bytes) {
-        let limited = sizes::set_quota(app, admin, &keyspace.name, max_bytes).await;
-        limited.map_err(|failure| failure.after_change("the keyspace was created"))?;
+    if let Some(keyspace) = &created {
+        set_initial_quota(app, admin, &keyspace.name, max_bytes).await?;
     }
     show(app, created.as_slice())?;
     Ok(CommandStatus::Success)
+}
+
+/// Sets the quota, if one is given, of a keyspace that the command has just created.
+pub(crate) async fn set_initial_quota(
+    app: &mut App<'_>,
+    admin: &Admin,
+    name: &str,
+    max_bytes: Option<u64>,
+) -> Result<(), Failure> {
+    let Some(max_bytes) = max_bytes else {
+        return Ok(());
+    };
+    let limited = sizes::set_quota(app, admin, name, max_bytes).await;
+    limited.map_err(|failure| failure.after_change("the keyspace was created"))
 }
 
 async fn show_one(app: &mut App<'_>, admin: &Admin, name: &str) -> CommandResult {
@@ -289,4 +296,19 @@ pub(crate) async fn await_keyspace(app: &mut App<'_>, admin: &Admin, name: &str)
     }
     app.out
         .hint("note: the new keyspace has not reached every node yet");
+}
+
+/// Returns whether the keyspace of `client` is empty.
+pub(crate) async fn has_no_keys(client: &Client) -> Result<bool, Error> {
+    let mut scan = client.scan(ScanQuery {
+        page_size: 1,
+        keys_only: true,
+        ..ScanQuery::default()
+    });
+    while let Some(page) = scan.next_page().await? {
+        if !page.entries.is_empty() {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }

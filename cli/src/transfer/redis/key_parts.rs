@@ -6,12 +6,7 @@ use az::SaturatingAs;
 use bytes::Bytes;
 use meridian_client::collections::{CollectionType, Member};
 
-use crate::transfer::records::{Record, RecordMembers};
-
-/// The limits of the nodes, which docs/reference/limits.md explains. A key that exceeds one is skipped as a whole.
-pub(super) const NAME_BYTES_MAX: usize = 4096;
-pub(super) const VALUE_BYTES_MAX: usize = 1 << 20;
-pub(super) const MEMBERS_MAX: usize = 1_000_000;
+use crate::transfer::records::{NAME_BYTES_MAX, Record, RecordMembers, VALUE_BYTES_MAX};
 
 /// The number of members, and their size, after which a part ends. With the largest member, it still fits one write.
 pub(super) const PART_MEMBERS: usize = 1000;

@@ -11,15 +11,13 @@ use bytes::Bytes;
 use redis::Cmd;
 
 use super::connection::{RedisAddress, RedisConnection, Reply, key_command};
-use super::key_parts::{
-    Element, KeyPart, MEMBERS_MAX, NAME_BYTES_MAX, PART_BYTES, PART_MEMBERS, PartSplitter,
-    RedisType, VALUE_BYTES_MAX,
-};
+use super::key_parts::{Element, KeyPart, PART_BYTES, PART_MEMBERS, PartSplitter, RedisType};
 use super::scan_state::ScanState;
 use super::server_info::ServerInfo;
 use crate::exit::Failure;
 use crate::json;
 use crate::transfer::records::Record;
+use crate::transfer::records::{MEMBERS_MAX, NAME_BYTES_MAX, VALUE_BYTES_MAX};
 
 const SCAN_KEYS: usize = 1000;
 /// The estimated size of the contents that one pipeline reads. It bounds the memory of `kv` and the output buffer of Redis.

@@ -67,7 +67,7 @@ pub(super) use export_tsv::AmbiguityDetector;
 use input::RawInput;
 use options::SourceError;
 pub(super) use options::SourceOptions;
-pub(super) use parsed_entry::{ParsedEntry, RecordParseError};
+pub(super) use parsed_entry::{EntrySink, ParsedEntry, RecordParseError};
 use rewindable_input::RewindableInput;
 pub(super) use suggested_flags::OptionProposal;
 pub(super) use table::shell_quote;
@@ -187,19 +187,45 @@ impl ImportSource {
     /// Starts a thread that parses the import file, and returns the receiver of its entries, each a
     /// record or a parse error.
     pub(super) fn entries(self) -> Result<EntryReceiver, Failure> {
-        let read_error = |error: io::Error| format!("cannot read the import file: {error}");
-        let position = Arc::<AtomicU64>::default();
-        let text = self.input.into_lines(Arc::clone(&position));
-        let (format, text) = (
-            self.format,
-            text.map_err(|error| Failure::other(read_error(error)))?,
-        );
-        Ok(EntryReceiver::spawn(position, move |sink| {
-            format
-                .read(text, sink)
-                .map_err(|error| io::Error::other(read_error(error)))
+        let reader = self.into_reader()?;
+        Ok(EntryReceiver::spawn(reader.position(), move |sink| {
+            reader.read(sink)
         }))
     }
+
+    pub(super) fn into_reader(self) -> Result<EntryReader, Failure> {
+        let position = Arc::<AtomicU64>::default();
+        let text = self.input.into_lines(Arc::clone(&position));
+        Ok(EntryReader {
+            format: self.format,
+            text: text.map_err(|error| Failure::other(read_error(&error)))?,
+            position,
+        })
+    }
+}
+
+/// The last pass over an import file, which yields the records to import.
+pub(super) struct EntryReader {
+    format: DetectedFormat,
+    text: lines::LineReader<decode::TextReader>,
+    position: Arc<AtomicU64>,
+}
+
+impl EntryReader {
+    /// Returns the counter of the bytes that have been read.
+    pub(super) fn position(&self) -> Arc<AtomicU64> {
+        Arc::clone(&self.position)
+    }
+
+    /// Passes the entries to `sink`, on the caller's thread.
+    pub(super) fn read(self, sink: &mut EntrySink<'_>) -> io::Result<()> {
+        let read = self.format.read(self.text, sink);
+        read.map_err(|error| io::Error::other(read_error(&error)))
+    }
+}
+
+fn read_error(error: &io::Error) -> String {
+    format!("cannot read the import file: {error}")
 }
 
 #[cfg(test)]

@@ -1,6 +1,8 @@
 //! Tests of `kv import` and `kv export` against a mock node. A file must be imported as intended,
 //! or not at all.
 
+mod create;
+
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpStream;
 use std::process::Output;
