@@ -56,11 +56,17 @@ impl Row {
 pub(super) struct RowReader<R> {
     lines: LineReader<R>,
     syntax: Writing,
+    /// The buffer for the current line.
+    line: Vec<u8>,
 }
 
 impl<R: BufRead> RowReader<R> {
     pub(super) const fn new(lines: LineReader<R>, syntax: Writing) -> Self {
-        Self { lines, syntax }
+        Self {
+            lines,
+            syntax,
+            line: Vec::new(),
+        }
     }
 
     /// Returns the next non-blank row, or `None` at the end of the input. For a malformed row,
@@ -69,13 +75,14 @@ impl<R: BufRead> RowReader<R> {
         let mut gap_start = None;
         loop {
             let mut parser = RowParser::new(self.syntax);
-            let mut line = Vec::new();
-            let Some(mut terminator) = self.lines.read(&mut line)? else {
+            let line = &mut self.line;
+            line.clear();
+            let Some(mut terminator) = self.lines.read(line)? else {
                 return Ok(None);
             };
             let first = self.lines.number();
             loop {
-                if let Err(message) = parser.feed(&line) {
+                if let Err(message) = parser.feed(line) {
                     return Ok(Some(Err((self.lines.number(), message.to_owned()))));
                 }
                 if parser.state != CsvParserState::Quoted {
@@ -86,7 +93,7 @@ impl<R: BufRead> RowReader<R> {
                 }
                 line.clear();
                 line.extend_from_slice(terminator);
-                match self.lines.read(&mut line)? {
+                match self.lines.read(line)? {
                     Some(next) => terminator = next,
                     None => return Ok(Some(Err((first, UNCLOSED_QUOTE.to_owned())))),
                 }
@@ -138,8 +145,32 @@ impl RowParser {
         }
     }
 
-    fn feed(&mut self, chunk: &[u8]) -> Result<(), &'static str> {
-        chunk.iter().try_for_each(|byte| self.feed_byte(*byte))
+    fn feed(&mut self, mut chunk: &[u8]) -> Result<(), &'static str> {
+        while !chunk.is_empty() {
+            let (text, rest) = chunk.split_at(self.text_length(chunk));
+            self.text.extend_from_slice(text);
+            if self.state == CsvParserState::FieldStart && !text.is_empty() {
+                self.state = CsvParserState::Unquoted;
+            }
+
+            let Some((byte, rest)) = rest.split_first() else {
+                break;
+            };
+            self.feed_byte(*byte)?;
+            chunk = rest;
+        }
+        Ok(())
+    }
+
+    /// Returns the number of leading bytes that only extend the field's text, and can be copied together.
+    fn text_length(&self, chunk: &[u8]) -> usize {
+        let end = match self.state {
+            CsvParserState::FieldStart if matches!(chunk, [b' ' | b'"', ..]) => return 0,
+            CsvParserState::FieldStart | CsvParserState::Unquoted => self.syntax.delimiter,
+            CsvParserState::Quoted => b'"',
+            CsvParserState::AfterQuote | CsvParserState::Closed => return 0,
+        };
+        memchr::memchr(end, chunk).unwrap_or(chunk.len())
     }
 
     fn feed_byte(&mut self, byte: u8) -> Result<(), &'static str> {

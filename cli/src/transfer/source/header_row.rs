@@ -42,13 +42,15 @@ impl HeaderDetector {
                 [keys && is_structured(key), values && is_structured(value)],
             );
         }
-        let numbers = row.map(is_number);
+
         match (self.first_row.is_some(), self.numeric_columns) {
-            (false, _) => self.first_row = Some((numbers, row.into_iter().all(is_column_name))),
-            (true, None) => self.numeric_columns = Some(numbers),
+            (false, _) => {
+                self.first_row = Some((row.map(is_number), row.into_iter().all(is_column_name)));
+            }
+            (true, None) => self.numeric_columns = Some(row.map(is_number)),
             (true, Some([keys, values])) => {
-                let [key, value] = numbers;
-                self.numeric_columns = Some([keys && key, values && value]);
+                let [key, value] = row;
+                self.numeric_columns = Some([keys && is_number(key), values && is_number(value)]);
             }
         }
     }

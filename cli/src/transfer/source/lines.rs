@@ -60,9 +60,7 @@ impl<R: BufRead> LineReader<R> {
                 return Ok(has_data.then_some(b""));
             }
             has_data = true;
-            let end = available
-                .iter()
-                .position(|byte| matches!(byte, b'\r' | b'\n'));
+            let end = memchr::memchr2(b'\r', b'\n', available);
             let chunk = available.get(..end.unwrap_or(available.len()));
             let chunk = chunk.unwrap_or_default();
             if into.len() + chunk.len() > RECORD_BYTES_MAX {
@@ -110,11 +108,14 @@ pub(super) struct LineCounter {
 
 impl LineCounter {
     pub(super) fn feed(&mut self, chunk: &[u8]) {
-        for byte in chunk {
-            let is_end = *byte == b'\r' || (*byte == b'\n' && !self.is_after_cr);
-            self.completed += u64::from(is_end);
-            self.is_after_cr = *byte == b'\r';
+        for at in memchr::memchr2_iter(b'\r', b'\n', chunk) {
+            let (before, rest) = chunk.split_at(at);
+            let is_after_cr = before
+                .last()
+                .map_or(self.is_after_cr, |byte| *byte == b'\r');
+            self.completed += u64::from(rest.starts_with(b"\r") || !is_after_cr);
         }
+        self.is_after_cr = chunk.last().map_or(self.is_after_cr, |byte| *byte == b'\r');
     }
 
     /// Returns the 1-based number of the line that contains the next byte.

@@ -77,6 +77,11 @@ fn is_enclosed(text: &[u8]) -> bool {
     NON_CSV_QUOTES.iter().any(is_between)
 }
 
+/// Most fields have no backslash, and this search is much faster than classifying their bytes.
+fn has_backslash(field: &Field) -> bool {
+    memchr::memchr(b'\\', &field.text).is_some()
+}
+
 impl ColumnStats {
     fn add(&mut self, field: &Field) {
         self.filled += u64::from(!field.is_blank());
@@ -162,30 +167,31 @@ impl TableStats {
             .skip(1)
             .any(|field| !field.is_quoted && field.text == b"NULL");
         for field in &row.fields {
-            self.has_trailing_backslash |= field
-                .text
-                .iter()
-                .rev()
-                .take_while(|byte| **byte == b'\\')
-                .count()
-                % 2
-                == 1;
+            if has_backslash(field) {
+                self.add_backslashes(&field.text);
+            }
             self.has_literal_quote |= !field.is_quoted && field.text.starts_with(b"\"");
-            self.backslashes = self.backslashes.max(BackslashUsage::classify(&field.text));
-            self.mysql_backslashes = self
-                .mysql_backslashes
-                .max(BackslashUsage::classify_mysql_csv(&field.text));
             self.has_null_marker |= !field.is_quoted && field.text == b"\\N";
             self.empty_cells.has_quoted |= field.is_quoted && field.text.is_empty();
             self.empty_cells.has_unquoted |= !field.is_quoted && field.text.is_empty();
         }
-        for (column, field) in self.columns.iter_mut().zip(&row.fields) {
+        let columns = self.columns.iter_mut().zip(&row.fields);
+        for (column, field) in columns.filter(|(_, field)| has_backslash(field)) {
             column.add_backslashes(field);
         }
         self.has_doubled_quote |= row.has_doubled_quote;
         if self.first_rows.len() < SAMPLE_ROWS {
             self.first_rows.push(row);
         }
+    }
+
+    fn add_backslashes(&mut self, text: &[u8]) {
+        let trailing = text.iter().rev().take_while(|byte| **byte == b'\\');
+        self.has_trailing_backslash |= trailing.count() % 2 == 1;
+        self.backslashes = self.backslashes.max(BackslashUsage::classify(text));
+        self.mysql_backslashes = self
+            .mysql_backslashes
+            .max(BackslashUsage::classify_mysql_csv(text));
     }
 
     fn add_later_row(&mut self, row: &Row) {
