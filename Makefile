@@ -55,7 +55,7 @@ BUILD_CHAOS = $(BUILD) $(if $(filter release,$(PROFILE)),-p meridian-chaos) --bi
 .PHONY: test build-tests fmt fmt-check clippy lint audit
 .PHONY: pair swarm swarm-long experiments
 .PHONY: conformance incidents python-check analytics-check grpc-check examples-check redis-check console-check
-.PHONY: soak members-check repair-check upgrade-check sites-check space-check drills containers-check package-check chart-check kubernetes-check
+.PHONY: soak members-check repair-check upgrade-check sites-check space-check bulk-check drills containers-check package-check chart-check kubernetes-check
 
 ##@ Try Meridian
 
@@ -239,6 +239,10 @@ sites-check: binaries ## Destroy, retire and rebuild sites: one of three, and ea
 
 space-check: binaries ## Fill disks and outboxes during splits, drains and restores; needs root
 	@chaos/e2e/space-check.sh "$(BIN_DIR)"
+
+bulk-check: PROFILE = fast
+bulk-check: binaries ## Kill nodes while they ingest the tables of imports, splits, alters, Raft snapshots and mirrors
+	@python3 -B benches/bulk_kills.py "$(BIN_DIR)"
 
 drills: image ## Rehearse disasters on containers: two zones lost, each of two sites lost, a restore by time (DRILLS=two-zones)
 	@chaos/e2e/drills.sh "$(BIN_DIR)" $(DRILLS)

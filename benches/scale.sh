@@ -1,26 +1,27 @@
 #!/usr/bin/env bash
-# Grows one node with a memory limit of 4 GiB. At each size, waits for compactions to end, and measures gets, puts and a restart.
+# Loads a keyspace of each size into one node with a memory limit of 4 GiB, and measures gets, puts and a restart.
 #
 #     benches/scale.sh BIN_DIR KEYS...
 #
-# BIN_DIR holds release builds of kv, kv-node and kv-bench. KEYS are the sizes, in ascending order. The page cache is not limited.
+# BIN_DIR holds release builds of kv, kv-node and kv-bench. KEYS are the sizes. The page cache is not limited.
+# With PERF_DIR, a profile of the gets at each size is recorded in that directory.
 set -euo pipefail
 : "${2:?usage: scale.sh BIN_DIR KEYS...}"
-printf '%s\n' "${@:2}" | sort --check --numeric-sort --unique
 # shellcheck source=benches/servers.sh
 source "$(dirname "${BASH_SOURCE[0]}")/servers.sh" "$1"
 "$benches/../deploy/prerequisites.sh" redis-server >&2
 
 host=127.79.$((RANDOM % 250 + 1)).1
-echo "memory_limit_bytes = $((4 << 30))" >"$work/node.toml"
+printf 'memory_limit_bytes = %d\nredis_databases = ["data"]\n' $((4 << 30)) >"$work/node.toml"
 node_flags=(--config "$work/node.toml")
 start_meridian "z:$host"
 
-# import_keys FIRST END: writes random values of 100 bytes, under the names that redis-benchmark uses.
+kv() { "$bin/kv" --endpoints "$host:7400" "$@" >&2; }
+
+# import_keys KEYS: creates the keyspace with random values of 100 bytes, under the names that redis-benchmark uses.
 import_keys() {
-    head -c $((($2 - $1) * 75)) /dev/urandom | base64 --wrap 100 |
-        awk -v first="$1" '{ printf "{\"key\":\"key:%012d\",\"value\":\"%s\"}\n", first + NR - 1, $0 }' |
-        "$bin/kv" --endpoints "$host:7400" import --format jsonl - >&2
+    head -c $(($1 * 75)) /dev/urandom | base64 --wrap 100 | awk '{ printf "key:%012d\t%s\n", NR - 1, $0 }' |
+        kv import --create -k data --sort-dir "$work" --format tsv --header no -
 }
 
 written_mib() { awk '/^wchar/ { printf "%.0f", $2 / 1048576 }' "/proc/${node_pids[1]}/io"; }
@@ -47,15 +48,19 @@ serves_keys() {
     [[ ${#value} == 100 && $(redis-cli -h "$host" -p 7403 dbsize) == "$1" ]]
 }
 
-stored=0
 for keys in "${@:2}"; do
-    import_keys "$stored" "$keys"
-    stored=$keys
+    import_keys "$keys"
     await_compactions
+    echo "$keys keys: $(written_mib) MiB written since the node started"
 
-    # The tables that compactions have written are not in the block cache yet.
+    # The loaded tables are not in the block cache yet.
     cold_gets=$(rates get "$keys" 300000)
     gets=$(rates get "$keys" 300000)
+    if [[ -n ${PERF_DIR:-} ]]; then
+        perf record -q -e cpu-clock -F 999 -p "${node_pids[1]}" -o "$PERF_DIR/gets-$keys.data" -- sleep 5 &
+        rates get "$keys" 300000 >/dev/null
+        wait $!
+    fi
     puts=$(rates set "$keys" 100000)
     echo "$keys keys: $cold_gets cold gets, $gets gets and $puts puts per second"
     print_usage 1 "$keys keys"
@@ -65,4 +70,5 @@ for keys in "${@:2}"; do
     restart_node 1 "$host"
     await n1 serves_keys "$keys"
     echo "$keys keys: serving $(($(date +%s%3N) - started_ms)) ms after a restart"
+    kv keyspace delete data --yes
 done

@@ -93,7 +93,9 @@ impl FirstImport {
         let Self { target, name, file } = self;
         let options = &args.creation.keyspace;
         let mut signals = SignalListener::listen()?;
-        let policy = options.policy.to_wire();
+        let mut policy = options.policy.to_wire();
+        // No earlier keyspace has issued fencing tokens that this one must exceed.
+        policy.epoch = u64::MAX;
         let hidden = target.begin_restore(&name, options.hash_tags, options.shards, &policy);
         let hidden = Box::pin(hidden).await?;
 

@@ -38,10 +38,13 @@ pub(super) fn begin(
     Ok(response)
 }
 
+/// The epoch with which a first import declares that no keyspace has issued fencing tokens for its data.
+const NO_ORIGINAL: u64 = u64::MAX;
+
 /// Returns the epoch for the groups of a restored keyspace. Fencing tokens are ordered by epoch first, so it
 /// exceeds that of every keyspace that may be the original, whether that is deleted or not.
 fn next_epoch(catalog: &Catalog, original: u64) -> Result<u32, Error> {
-    if catalog.level < FeatureLevel::RESTORED_TOKENS {
+    if catalog.level < FeatureLevel::RESTORED_TOKENS || original == NO_ORIGINAL {
         return Ok(0);
     }
 

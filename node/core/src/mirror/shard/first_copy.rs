@@ -6,7 +6,7 @@
 
 use meridian_storage::BackgroundLoad;
 
-use super::write::change_record;
+use super::obsolete_versions::change_record;
 use crate::error::Error;
 use crate::marks::Mark;
 use crate::mirror::codec::KeyedRecords;

@@ -5,6 +5,7 @@
 
 use std::ops::ControlFlow;
 
+use bytes::Bytes;
 use meridian_causal::parent_key;
 use meridian_storage::Read;
 
@@ -12,7 +13,7 @@ use super::sweep_cursor::ChangedKeyEntry;
 use crate::error::Error;
 use crate::limits::MIRROR_SWEEP_GAP_BYTES;
 use crate::shard::records::key_reader::is_live_key;
-use crate::store::keys::{MirrorVersionKey, ShardPrefix, VersionKey};
+use crate::store::keys::{MirrorChangeKey, MirrorVersionKey, ShardPrefix, VersionKey};
 
 /// The result of one scan.
 #[derive(Default)]
@@ -82,9 +83,27 @@ impl<'c> ObsoleteVersions<'c> {
 
 /// Returns whether reads would give a different result without this record. Apart from live data,
 /// that is true of a clear, and of a map's expiry record whose time has passed, because they hide fields.
-pub(super) fn affects_reads(name: &[u8], stored: &[u8], record: &[u8]) -> Result<bool, Error> {
+fn affects_reads(name: &[u8], stored: &[u8], record: &[u8]) -> Result<bool, Error> {
     let (_, set) = VersionKey::decode_borrowed(stored, record)?;
     let hides_fields =
         parent_key(name) != name && (set.expiry_cutoff_ms() > 0 || set.clears().next().is_some());
     Ok(hides_fields || is_live_key(stored, record, &set)?)
+}
+
+/// Returns the entry that lists a version among the changes of its generation.
+///
+/// A first generation that `is_unlisted` replaces no versions, and is rolled back as a whole. It lists only
+/// the records that garbage collection may remove.
+pub(super) fn change_record(
+    place: ShardPrefix,
+    generation: u64,
+    key: &[u8],
+    record: &[u8],
+    is_unlisted: bool,
+) -> Option<(Vec<u8>, Bytes)> {
+    let is_listed = !is_unlisted || affects_reads(key, key, record) != Ok(true);
+    is_listed.then(|| {
+        let store_key = MirrorChangeKey::encode(place, generation, key);
+        (store_key, MirrorChangeKey::encode_record())
+    })
 }

@@ -10,7 +10,7 @@ use meridian_causal::SiblingSet;
 use meridian_storage::TolerantRead;
 
 use super::first_copy::FirstCopy;
-use super::obsolete_versions::affects_reads;
+use super::obsolete_versions::change_record;
 use super::sweep_cursor::SweepCursor;
 use super::{MirrorShard, ReceivedPage};
 use crate::api::mirror::MirrorPage;
@@ -21,8 +21,8 @@ use crate::mirror::reads::MirrorGenerationReader;
 use crate::node_context::NodeContext;
 use crate::shard::records::versions;
 use crate::store::keys::{
-    CompleteGeneration, MirrorChangeKey, MirrorShardKey, MirrorShardRecord, MirrorVersionKey,
-    PartialGeneration, ShardPrefix, VersionKey,
+    CompleteGeneration, MirrorShardKey, MirrorShardRecord, MirrorVersionKey, PartialGeneration,
+    ShardPrefix, VersionKey,
 };
 use crate::store::record::RecordHeader;
 use crate::store::write_workspace::WriteWorkspace;
@@ -246,22 +246,4 @@ struct PreparedPage {
     generation: u64,
     records: KeyedRecords,
     state: MirrorShardRecord,
-}
-
-/// Returns the entry that lists a version among the changes of its generation.
-///
-/// A first generation that `is_unlisted` replaces no versions, and is rolled back as a whole. It lists only
-/// the records that garbage collection may remove.
-pub(super) fn change_record(
-    place: ShardPrefix,
-    generation: u64,
-    key: &[u8],
-    record: &[u8],
-    is_unlisted: bool,
-) -> Option<(Vec<u8>, Bytes)> {
-    let is_listed = !is_unlisted || affects_reads(key, key, record) != Ok(true);
-    is_listed.then(|| {
-        let store_key = MirrorChangeKey::encode(place, generation, key);
-        (store_key, MirrorChangeKey::encode_record())
-    })
 }
