@@ -17,7 +17,7 @@ use crate::limits::{HANDOVER_LEASE_BYTES_MAX, HANDOVER_OP_ID_BYTES_MAX, HANDOVER
 use crate::shard::replication::anti_entropy;
 use crate::shard::transactions::commit;
 use crate::shard::{leases, load_meta};
-use crate::store::keys::{LeaseKey, LeasedKey, OpIdRecord, ShardPrefix};
+use crate::store::keys::{LeaseKey, LeasedKey, OpIdSummary, ShardPrefix};
 
 /// Reads the page of leases and op id records that a replacing group
 /// requested during a keyspace alter. `read` must not change during the call.
@@ -37,8 +37,8 @@ pub(crate) fn read_page(read: &dyn Read, request: &HandoverRequest) -> Result<Ha
         }
     };
     let sends_results = meta.feature_level >= FeatureLevel::STORED_RESULTS;
-    let is_wanted = |record: &OpIdRecord| {
-        commit::is_transaction(record) || (sends_results && record.result.is_some())
+    let is_wanted = |record: &OpIdSummary| {
+        commit::is_transaction(record) || (sends_results && record.has_result)
     };
     let op_ids = anti_entropy::read_op_ids_matching(
         read,
@@ -77,7 +77,7 @@ pub(crate) fn read_page(read: &dyn Read, request: &HandoverRequest) -> Result<Ha
 /// Returns the hash of the key that a page's op id record belongs to. The record of a transaction
 /// does not identify its keys.
 pub(crate) fn written_key_hash(record: &[u8]) -> Option<u64> {
-    let record = OpIdRecord::decode(record).ok()?;
+    let record = OpIdSummary::decode(record).ok()?;
     (!commit::is_transaction(&record)).then_some(record.key_hash)
 }
 

@@ -18,7 +18,7 @@
 use std::ops::ControlFlow;
 
 use az::SaturatingAs;
-use bytes::Bytes;
+use bytes::{BufMut, Bytes, BytesMut};
 use meridian_causal::{OpId, Sibling, SiblingSet, VersionVector};
 use meridian_storage::Read;
 
@@ -30,7 +30,7 @@ use crate::shard::load_meta;
 use crate::shard::records::versions;
 use crate::shard::transactions::commit::is_transaction;
 use crate::store::keys::{
-    LogEntryOpsKey, OpIdRecord, ShardPrefix, VersionKey, corruption_error, successor,
+    LogEntryOpsKey, OpIdRecord, OpIdSummary, ShardPrefix, VersionKey, corruption_error, successor,
 };
 
 /// The hashes of consecutive key ranges.
@@ -188,7 +188,7 @@ pub fn read_op_ids(
     (from, received): (&[u8], &VersionVector),
     max_scanned: usize,
 ) -> Result<OpIdPage, Error> {
-    let is_missing = |record: &OpIdRecord| {
+    let is_missing = |record: &OpIdSummary| {
         !received.covers(record.dot)
             && filter.accepts_op_id(record.key_hash, is_transaction(record))
     };
@@ -208,7 +208,7 @@ pub(in crate::shard) fn read_op_ids_matching(
     read: &dyn Read,
     group: GroupId,
     from: &[u8],
-    is_wanted: &dyn Fn(&OpIdRecord) -> bool,
+    is_wanted: &dyn Fn(&OpIdSummary) -> bool,
     max_scanned: usize,
     max_bytes: usize,
 ) -> Result<OpIdPage, Error> {
@@ -237,7 +237,7 @@ pub(in crate::shard) fn read_op_ids_matching(
 }
 
 struct OpIdPageBuilder<'a> {
-    is_wanted: &'a dyn Fn(&OpIdRecord) -> bool,
+    is_wanted: &'a dyn Fn(&OpIdSummary) -> bool,
     /// The number of records that may still be examined.
     remaining: usize,
     remaining_bytes: usize,
@@ -254,21 +254,27 @@ impl OpIdPageBuilder<'_> {
         skip: usize,
     ) -> Result<ControlFlow<()>, Error> {
         let (header, order) = LogEntryOpsKey::parse_record(store_key, record)?;
+        let mut buffer = BytesMut::new();
         for (n, (id, operation)) in order.operations.into_iter().enumerate().skip(skip) {
             if self.remaining == 0 || self.remaining_bytes == 0 {
                 self.page.next = encode_position(header.index, n);
                 return Ok(ControlFlow::Break(()));
             }
             self.remaining = self.remaining.saturating_sub(1);
-            let decoded = OpIdRecord::decode(operation)
+            let decoded = OpIdSummary::decode(operation)
                 .map_err(|error| corruption_error(store_key, error))?;
             if (self.is_wanted)(&decoded) {
-                let id = Bytes::copy_from_slice(&id.to_be_bytes());
+                // The pairs of a record share one allocation.
+                if buffer.capacity() == 0 {
+                    buffer.reserve(record.len());
+                }
+                buffer.put_u128(id);
+                let id = buffer.split().freeze();
                 self.remaining_bytes = self
                     .remaining_bytes
                     .saturating_sub(id.len() + operation.len());
-                let operation = Bytes::copy_from_slice(operation);
-                self.page.operations.push((id, operation));
+                buffer.put_slice(operation);
+                self.page.operations.push((id, buffer.split().freeze()));
             }
         }
         Ok(ControlFlow::Continue(()))

@@ -63,7 +63,7 @@ pub use mirror::{
     MirrorVersionKey, PartialGeneration, mirror_ranges, mirror_shard_ranges,
 };
 pub use node_identity::{NodeIdentity, NodeIdentityKey};
-pub use op_id::{OpIdRecord, StoredResult};
+pub use op_id::{OpIdRecord, OpIdSummary, StoredResult};
 pub use outbox::{OutboxKey, OutboxRecord, RawOutboxRecord};
 pub use peer_stores::PeerStoreKey;
 pub use recovered_write::RecoveredWriteKey;

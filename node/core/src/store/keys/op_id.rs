@@ -26,6 +26,34 @@ pub struct OpIdRecord {
     pub result: StoredResult,
 }
 
+/// The fields by which a copy selects encoded records. Reading them allocates nothing, which matters because
+/// every new group scans all op ids of every old group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct OpIdSummary {
+    /// See [`OpIdRecord::dot`].
+    pub dot: Dot,
+    /// See [`OpIdRecord::key_hash`].
+    pub key_hash: u64,
+    /// Whether a result is stored.
+    pub has_result: bool,
+}
+
+impl OpIdSummary {
+    /// Reads the fields from an encoded [`OpIdRecord`].
+    ///
+    /// # Errors
+    /// Fails if the record is truncated.
+    pub fn decode(bytes: &[u8]) -> Result<Self, RecordError> {
+        let ((dot, _context, key_hash, _stamp_ms), result): ((Dot, &[u8], u64, u64), _) =
+            postcard::take_from_bytes(bytes).map_err(RecordError::body)?;
+        Ok(Self {
+            dot,
+            key_hash,
+            has_result: !result.is_empty(),
+        })
+    }
+}
+
 /// The part of an operation's response that depends on the state in which it was applied.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum StoredResult {
@@ -121,6 +149,27 @@ mod tests {
         ] {
             assert_eq!(result.append_to(Vec::new()), bytes);
             assert_eq!(StoredResult::decode(bytes), Ok(result));
+        }
+    }
+
+    #[test]
+    fn summary_agrees_with_its_record_unless_that_is_truncated() {
+        let dot = Dot::new(meridian_causal::Incarnation::from_raw(1 << 50), 300);
+        for result in [StoredResult::None, StoredResult::Number(0)] {
+            let expected = OpIdSummary {
+                dot,
+                key_hash: u64::MAX,
+                has_result: result.is_some(),
+            };
+            let record = OpIdRecord {
+                dot,
+                context: CausalContext::from_dot(dot),
+                key_hash: u64::MAX,
+                stamp_ms: 1 << 40,
+                result,
+            };
+            assert_eq!(OpIdSummary::decode(&record.encode()), Ok(expected));
+            assert!(OpIdSummary::decode(&record.encode()[..20]).is_err());
         }
     }
 

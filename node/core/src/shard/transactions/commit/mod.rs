@@ -37,7 +37,7 @@ use crate::shard::applier::{Applier, LoadedKey};
 use crate::shard::records::damaged_values::needs_value;
 use crate::shard::transactions::conditions;
 use crate::shard::write_size::WriteSize;
-use crate::store::keys::{OpIdRecord, StoredResult};
+use crate::store::keys::{OpIdRecord, OpIdSummary, StoredResult};
 use crate::store::txn_records::IntentWrite;
 
 /// The marker that shows that a transaction ran its `then` branch, as `OTHERWISE_MARK` does for the
@@ -50,7 +50,7 @@ const THEN_MARK: u64 = 0x7472_616e_7361_6374;
 const OTHERWISE_MARK: u64 = THEN_MARK + 1;
 
 /// Returns whether an op id record belongs to a transaction.
-pub(in crate::shard) const fn is_transaction(record: &OpIdRecord) -> bool {
+pub(in crate::shard) const fn is_transaction(record: &OpIdSummary) -> bool {
     matches!(record.key_hash, THEN_MARK | OTHERWISE_MARK)
 }
 
