@@ -163,14 +163,11 @@ impl KvService {
         timeout: Duration,
     ) -> Result<MergedPage, ApiError> {
         let (started, buffers) = (Instant::now(), &self.client_buffers);
-        let Ok(_space) =
-            tokio::time::timeout(timeout, buffers.reserve(SCAN_RESERVATION_BYTES)).await
-        else {
+        let reserving = tokio::time::timeout(timeout, buffers.reserve(SCAN_RESERVATION_BYTES));
+        let _space = reserving.await.map_err(|_elapsed| {
             let what = "the memory for unsent responses".to_owned();
-            return Err(ApiError::from_core(meridian_core::Error::Overloaded {
-                what,
-            }));
-        };
+            ApiError::from_core(meridian_core::Error::Overloaded { what })
+        })?;
 
         // A stamp covers what was read, and the same directories appear in every shard.
         let needs_full_pages =
