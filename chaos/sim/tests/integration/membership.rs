@@ -6,6 +6,9 @@
 //! Only a few seeds run here, because the test build is barely optimized.
 //! `kv-chaos swarm --members always` runs hundreds.
 
+use std::collections::BTreeSet;
+
+use meridian_core::api::node_requests::NodeRequest;
 use meridian_core::api::peer_message::PeerMessage;
 use meridian_core::api::request::Request;
 use meridian_core::catalog::Mode;
@@ -13,10 +16,11 @@ use meridian_core::config::{BugSwitch, InjectedBugs};
 use meridian_core::ids::{KeyspaceId, ShardId};
 use meridian_core::scripted::Envelope;
 use meridian_sim::nemesis::FaultKind;
+use meridian_sim::node::node_id;
 use meridian_sim::run::{RunReport, run};
 use meridian_sim::scenario::{RunOptions, ScenarioToggle, Topology};
 use meridian_sim::trace::TraceWriter;
-use meridian_sim::wan::requests::put;
+use meridian_sim::wan::requests::{KeyspaceSpec, put};
 use meridian_sim::wan_cluster::WanCluster;
 
 /// Maximum number of seeds to try until an injected bug is detected.
@@ -77,13 +81,54 @@ fn replica_erased_too_early_is_detected() {
     assert_bug_detected(injected_bugs, 1);
 }
 
-#[test]
-fn reused_replica_id_is_detected() {
-    let injected_bugs = InjectedBugs {
-        reuse_replica_ids: BugSwitch::ON,
+/// Drains and resumes a node repeatedly. Returns whether a replica joins a group with an id that has left it.
+/// Fewer than one random schedule in a hundred suffers from that.
+fn replica_id_returns(reuse_replica_ids: BugSwitch) -> bool {
+    let bugs = InjectedBugs {
+        reuse_replica_ids,
         ..InjectedBugs::default()
     };
-    assert_bug_detected(injected_bugs, 100);
+    let mut cluster = WanCluster::new(Topology::ONE_BY_FIVE, |_, _| 0, bugs);
+    let spec = KeyspaceSpec {
+        mode: Mode::Async,
+        home: None,
+        shards: 5,
+        ..KeyspaceSpec::SYNC
+    };
+    let keyspace = spec.create(&mut cluster, "data").unwrap();
+    let name = cluster.catalog().nodes[&node_id(1)].name.clone();
+    let mut voters_after = |request: NodeRequest| -> BTreeSet<_> {
+        cluster.call(0, Request::from(request)).unwrap();
+        cluster.run(20_000);
+        let groups = &cluster.catalog().keyspaces[&keyspace].groups;
+        let voters = groups
+            .iter()
+            .flat_map(|group| group.voters.iter().map(|id| (group.id, *id)));
+        voters.filter(|(_, id)| id.node() == node_id(1)).collect()
+    };
+
+    let mut seen = BTreeSet::new();
+    (0..4).any(|_| {
+        assert!(voters_after(NodeRequest::Drain { name: name.clone() }).is_empty());
+        let voters = voters_after(NodeRequest::Resume { name: name.clone() });
+        assert!(!voters.is_empty());
+        !voters.into_iter().all(|voter| seen.insert(voter))
+    })
+}
+
+#[test]
+fn replica_that_rejoins_its_group_gets_a_new_id() {
+    assert!(!replica_id_returns(BugSwitch::default()));
+    assert!(replica_id_returns(BugSwitch::ON));
+}
+
+#[test]
+fn replica_that_opens_before_its_load_has_finished_is_detected() {
+    let injected_bugs = InjectedBugs {
+        open_before_load_finishes: BugSwitch::ON,
+        ..InjectedBugs::default()
+    };
+    assert_bug_detected(injected_bugs, 1);
 }
 
 #[test]
