@@ -95,8 +95,6 @@ pub enum InjectedBug {
     ResumeCopyFromOtherView,
     /// A repeated load takes the keys of its first attempt for existing ones, and does not count them.
     LoadSkipsTotals,
-    /// A Raft snapshot includes the keys of a load that its state has not installed.
-    SnapshotIncludesLoad,
     /// The initial copy of a split sends a child all plain keys of its parent.
     CopyKeepsForeignKeys,
     /// A split sends the op id of a transaction to only one child.
@@ -270,7 +268,6 @@ impl InjectedBug {
             Self::OpenBeforeLoadFinishes => &mut bugs.open_before_load_finishes,
             Self::ResumeCopyFromOtherView => &mut bugs.resume_copy_from_other_view,
             Self::LoadSkipsTotals => &mut bugs.load_skips_totals,
-            Self::SnapshotIncludesLoad => &mut bugs.snapshot_includes_load,
             Self::CopyKeepsForeignKeys => &mut bugs.copy_keeps_foreign_keys,
             Self::OpIdFilterDropsTransactions => &mut bugs.op_id_filter_drops_transactions,
             Self::RebuildTwoAtOnce => &mut bugs.rebuild_two_at_once,

@@ -353,8 +353,6 @@ pub struct InjectedBugs {
     pub resume_copy_from_other_view: BugSwitch,
     /// A repeated load takes the keys of its first attempt for existing ones, and does not count them.
     pub load_skips_totals: BugSwitch,
-    /// A Raft snapshot includes the keys of a load that its state has not installed.
-    pub snapshot_includes_load: BugSwitch,
     /// The initial copy of a split sends a child all plain keys of its parent.
     pub copy_keeps_foreign_keys: BugSwitch,
     /// A split sends the op id of a transaction to only one child.

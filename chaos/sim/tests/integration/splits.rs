@@ -60,6 +60,16 @@ fn map_field_that_leaves_its_key_is_detected() {
     expect_detected(Mode::Async, 1, |bugs| &mut bugs.split_fields_by_name);
 }
 
+#[test]
+fn child_that_copies_its_siblings_keys_is_detected() {
+    expect_detected(Mode::Async, 1, |bugs| &mut bugs.copy_keeps_foreign_keys);
+}
+
+#[test]
+fn repeated_load_that_miscounts_its_keys_is_detected() {
+    expect_detected(Mode::Async, 1, |bugs| &mut bugs.load_skips_totals);
+}
+
 /// Creates an `async` keyspace with one shard, and starts to split it in two.
 fn start_split(topology: Topology, bugs: InjectedBugs) -> (WanCluster, KeyspaceId) {
     let mut cluster = WanCluster::new(topology, benchmark_delay_ms, bugs);

@@ -235,8 +235,11 @@ fn retain_own_records(page: &mut HandoverPage, id: GroupId, node: &NodeContext) 
     let is_own = |name: &[u8]| sharding.shard_of(name) == id.shard;
     page.leases.retain(|(name, _)| is_own(name));
     page.attached_keys.retain(|attached| is_own(&attached.key));
+
+    let ignores_transactions = node.config.injected_bugs.op_id_filter_drops_transactions;
     page.operations.retain(|(_, record)| {
-        written_key_hash(record).is_none_or(|hash| sharding.may_store_hash(id.shard, hash))
+        written_key_hash(record, ignores_transactions)
+            .is_none_or(|hash| sharding.may_store_hash(id.shard, hash))
     });
 }
 

@@ -13,6 +13,7 @@ use meridian_core::api::request::{
 use meridian_core::api::transaction::{Transaction, TransactionAction};
 use meridian_core::api::write::WriteIntent;
 use meridian_core::catalog::{KeyspaceReplacement, Mode, Policy, PolicyChange};
+use meridian_core::config::BugSwitch;
 use meridian_core::ids::{KeyspaceId, ShardId};
 use meridian_core::limits::{HANDOVER_LEASE_BYTES_MAX, HANDOVER_OP_IDS_MAX, LEASE_NAME_BYTES_MAX};
 use meridian_core::store::keys::{ShardMetaKey, ShardPrefix};
@@ -253,6 +254,33 @@ fn transaction_that_commits_during_an_alter_is_not_applied_again_after_it() {
         world.run(1_000);
         assert_eq!(world.values(), [["late"], ["late"]]);
     }
+}
+
+/// Returns whether every child of a split recognizes the retry of a transaction from before the split.
+fn children_recognize_transactions(filter_drops_transactions: BugSwitch) -> bool {
+    let mut world = cluster(Mode::Async);
+    world.script.injected_bugs.op_id_filter_drops_transactions = filter_drops_transactions;
+    (0..ZONES).for_each(|node| world.restart(node));
+    world.run(5_000);
+
+    let committed: Vec<_> = (0..20)
+        .map(|id| (world.op_id(id), format!("k{id}")))
+        .collect();
+    for (op_id, key) in &committed {
+        assert_eq!(world.transact(0, *op_id, &[key], "v"), Ok(false));
+    }
+    world.start_alter(AlterAction::Split { shards: 3 * SHARDS });
+    world.finish_alter();
+    world.run(1_000);
+
+    let mut retries = committed.iter();
+    retries.all(|(op_id, key)| world.transact(0, *op_id, &[key], "v").unwrap())
+}
+
+#[test]
+fn every_child_of_a_split_has_the_op_ids_of_transactions() {
+    assert!(children_recognize_transactions(BugSwitch::default()));
+    assert!(!children_recognize_transactions(BugSwitch::ON));
 }
 
 #[test]

@@ -3,12 +3,14 @@
 use meridian_causal::Content;
 use meridian_core::api::request::{AlterAction, ReadLevel, Write};
 use meridian_core::catalog::Mode;
+use meridian_core::config::BugSwitch;
+use meridian_core::limits::PLAIN_RECORD_BYTES_MAX;
 use meridian_core::shard::load_meta;
 use meridian_core::store::meta::ShardMeta;
 
 use crate::alter::{change_to, request_alter};
 use crate::slow_copies::with_keys;
-use crate::three_zones::SimulatedZones;
+use crate::three_zones::{SimulatedZones, TICK_MS};
 
 const KEYS: u64 = 300;
 
@@ -76,6 +78,51 @@ fn load_that_a_crash_separates_from_its_entry_counts_each_key_once() {
     assert_ne!(world.keyspace(1), old);
     let (own, other) = (shards(&world, 1).remove(0), shards(&world, 0).remove(0));
     assert_eq!((own.keys, own.live_bytes), (KEYS, other.live_bytes));
+}
+
+/// Restarts a copy after the first key of its staged pages has changed. Returns whether the copy has that change.
+fn restarted_copy_is_current(keeps_staged_pages: BugSwitch) -> bool {
+    let mut world = with_keys(1, usize::try_from(KEYS).unwrap());
+    world.script.bounds.snapshot_page_bytes = 256;
+    world.script.bounds.table_pages = 1_000;
+    world.script.injected_bugs.resume_copy_from_other_view = keeps_staged_pages;
+    (0..3).for_each(|node| world.restart(node));
+    world.run(5_000);
+
+    let hold = |world: &SimulatedZones, is_held| {
+        let engines = world.nodes.iter().map(|node| &node.engine);
+        engines.for_each(|engine| engine.hold_background_reads(is_held));
+    };
+    hold(&world, true);
+    request_alter(&mut world, change_to(Mode::Sync)).unwrap();
+    let alter = world.catalog().keyspaces[&world.keyspace(0)].alter.clone();
+    let successor = alter.unwrap().successor;
+    let group = world.catalog().keyspaces[&successor].groups[0].id;
+    let has_staged_pages = (0..500).any(|_| {
+        // Each call runs the reads that are waiting, so the copy advances by one page at a time.
+        hold(&world, true);
+        world.run(TICK_MS);
+        let meta = load_meta(&*world.nodes[0].engine, group).unwrap();
+        meta.is_some_and(|meta| meta.staged.pages > 0)
+    });
+    assert!(has_staged_pages);
+
+    // A large value is joined at once, and so precedes the installation of the old page.
+    let large = "v".repeat(PLAIN_RECORD_BYTES_MAX);
+    world.write(0, "k0", &large).unwrap();
+    world.run(1_000);
+    hold(&world, false);
+    (0..3).for_each(|node| world.restart(node));
+    world.run(30_000);
+
+    assert_eq!(world.keyspace(0), successor);
+    world.get(0, "k0", ReadLevel::Linearizable).unwrap() == [large]
+}
+
+#[test]
+fn round_that_restarts_discards_the_pages_of_the_older_view() {
+    assert!(restarted_copy_is_current(BugSwitch::default()));
+    assert!(!restarted_copy_is_current(BugSwitch::ON));
 }
 
 #[test]

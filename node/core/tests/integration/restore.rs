@@ -381,6 +381,26 @@ fn fencing_tokens_keep_increasing_through_restores_under_one_name() {
 }
 
 #[test]
+fn first_import_issues_the_fencing_tokens_of_a_new_keyspace() {
+    let mut world = SimulatedZones::new(1);
+    world.finish_upgrade();
+    let mut create = keyspace_spec("imported", Mode::Async);
+    create.policy.epoch = u64::MAX;
+    let response = world.request(0, KeyspaceChange::restore(create).into());
+    let Some(Ok(Response::KeyspaceCreated(imported))) = response else {
+        panic!("not created: {response:?}")
+    };
+    world.run(3_000);
+    end_restore(&mut world, imported, false).unwrap();
+    let restored = begin_restore(&mut world, "restored", Mode::Async).unwrap();
+    end_restore(&mut world, restored, false).unwrap();
+
+    let epoch_of = |token: u64| token >> 48;
+    assert_eq!(epoch_of(fencing_token(&mut world, imported)), 0);
+    assert_eq!(epoch_of(fencing_token(&mut world, restored)), 1);
+}
+
+#[test]
 fn restore_with_an_epoch_beyond_the_range_of_fencing_tokens_is_rejected() {
     let mut world = SimulatedZones::new(1);
     world.finish_upgrade();

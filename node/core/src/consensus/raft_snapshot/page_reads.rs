@@ -76,3 +76,43 @@ pub(super) fn ranges_after(group: GroupId, after: &[u8]) -> Vec<(Vec<u8>, Vec<u8
     let clipped = ranges.map(|(from, to)| (from.max(keys::successor(after)), to));
     clipped.filter(|(from, to)| from < to).collect()
 }
+
+#[cfg(test)]
+mod tests {
+    use meridian_causal::ZoneId;
+    use meridian_storage::{Batch, Durability, Engine, MemoryEngine};
+
+    use super::*;
+    use crate::ids::{KeyspaceId, ShardId};
+    use crate::store::keys::VersionKey;
+    use crate::store::record::RecordHeader;
+
+    /// An open view of RocksDB sees the tables that are ingested later.
+    #[test]
+    fn snapshot_omits_the_keys_of_a_load_that_its_state_has_not_installed() {
+        let group = GroupId {
+            keyspace: KeyspaceId(1),
+            shard: ShardId(0),
+            zone: ZoneId(1),
+            epoch: 0,
+        };
+        let (engine, mut batch) = (MemoryEngine::new(), Batch::new());
+        for (name, index) in [(b"a", 7), (b"b", 8), (b"c", 6)] {
+            let (hlc, mut record) = (meridian_causal::Hlc::default(), Vec::new());
+            VersionKey::begin_record(&mut record, RecordHeader { index, hlc });
+            batch.put(VersionKey::encode(group.into(), name), record);
+        }
+        engine.write(&batch, Durability::Synced).unwrap();
+
+        let source = PageSource {
+            group,
+            view: engine.view().unwrap(),
+            applied: 7,
+            page_bytes: usize::MAX,
+        };
+        let page = source.read_page(Bytes::new()).unwrap().records;
+        let records = page.records().map(Result::unwrap);
+        let names = records.map(|(key, _)| VersionKey::user_key(key).unwrap());
+        assert_eq!(names.collect::<Vec<_>>(), [b"a", b"c"]);
+    }
+}

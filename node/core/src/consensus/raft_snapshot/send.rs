@@ -179,11 +179,7 @@ impl SnapshotSenders {
             source: Arc::new(PageSource {
                 group: group.id,
                 view,
-                applied: if node.config.injected_bugs.snapshot_includes_load.is_on() {
-                    u64::MAX
-                } else {
-                    group.machine.applied()
-                },
+                applied: group.machine.applied(),
                 page_bytes: node.config.bounds.snapshot_page_bytes,
             }),
             is_offered: true,

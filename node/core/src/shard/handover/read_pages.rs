@@ -12,6 +12,7 @@ use crate::api::alter_handover::{
 };
 use crate::catalog::feature_level::FeatureLevel;
 use crate::catalog::lease_transfer::LeaseTransfer;
+use crate::config::BugSwitch;
 use crate::error::Error;
 use crate::limits::{HANDOVER_LEASE_BYTES_MAX, HANDOVER_OP_ID_BYTES_MAX, HANDOVER_OP_IDS_MAX};
 use crate::shard::replication::anti_entropy;
@@ -76,9 +77,9 @@ pub(crate) fn read_page(read: &dyn Read, request: &HandoverRequest) -> Result<Ha
 
 /// Returns the hash of the key that a page's op id record belongs to. The record of a transaction
 /// does not identify its keys.
-pub(crate) fn written_key_hash(record: &[u8]) -> Option<u64> {
+pub(crate) fn written_key_hash(record: &[u8], ignores_transactions: BugSwitch) -> Option<u64> {
     let record = OpIdSummary::decode(record).ok()?;
-    (!commit::is_transaction(&record)).then_some(record.key_hash)
+    (!commit::is_transaction(&record) || ignores_transactions.is_on()).then_some(record.key_hash)
 }
 
 /// Adds the next leases and their attached keys to `page`, and advances the position at which the
