@@ -59,7 +59,7 @@ class Records:
 
     def match_export(self, keyspace: str) -> bool:
         path = self.cluster.directory / "exported.jsonl"
-        self.cluster.kv("-k", keyspace, "export", path)
+        self.cluster.kv("-k", keyspace, "--forward", "export", path)
         with path.open() as file:
             checksum = sum(hash((row["key"], row["value"])) for row in map(json.loads, file))
         path.unlink()

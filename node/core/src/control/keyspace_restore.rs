@@ -14,7 +14,7 @@ use crate::ids::KeyspaceId;
 /// The epoch in the requested policy is the highest that the original keyspace may have reached.
 pub(super) fn begin(
     catalog: &mut Catalog,
-    create: KeyspaceCreate,
+    mut create: KeyspaceCreate,
     nonce: u64,
 ) -> Result<Response, Error> {
     let temp_name = format!("~{}", create.name);
@@ -24,7 +24,8 @@ pub(super) fn begin(
         drop_keyspace(&mut updated, earlier.id);
     }
 
-    let epoch = next_epoch(&updated, create.policy.epoch)?;
+    // The policy's own epoch counts its alters, and clients wait for it to rise.
+    let epoch = next_epoch(&updated, std::mem::take(&mut create.policy.epoch))?;
     let response = create_keyspace_as(&mut updated, create, &temp_name, nonce)?;
     let created = updated
         .keyspaces

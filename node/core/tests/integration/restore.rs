@@ -398,6 +398,8 @@ fn first_import_issues_the_fencing_tokens_of_a_new_keyspace() {
     let epoch_of = |token: u64| token >> 48;
     assert_eq!(epoch_of(fencing_token(&mut world, imported)), 0);
     assert_eq!(epoch_of(fencing_token(&mut world, restored)), 1);
+    // Clients wait for an alter until this epoch has risen.
+    assert_eq!(world.catalog().keyspaces[&imported].policy.epoch, 0);
 }
 
 #[test]

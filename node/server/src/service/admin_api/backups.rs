@@ -221,7 +221,10 @@ impl AdminService {
         let shards = Some(request.shards).filter(|shards| *shards > 0);
         let epoch = request.policy.as_ref().map_or(0, |policy| policy.epoch);
         let mut policy = keyspace_policy::from_wire(&catalog, "", request.policy)?;
-        policy.epoch = epoch;
+        // A node of an earlier release would store it as the epoch of the policy.
+        if catalog.level >= FeatureLevel::RESTORED_TOKENS {
+            policy.epoch = epoch;
+        }
         let create = KeyspaceCreate {
             name: request.name,
             shards: shards.map(SaturatingAs::saturating_as::<u16>),
