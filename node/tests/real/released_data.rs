@@ -2,8 +2,10 @@
 
 use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_proto::admin::v1 as pb;
+use meridian_proto::admin::v1::backups_client::BackupsClient;
 
 use crate::cluster::{Cluster, eventually};
+use crate::grants::reason;
 use crate::redis::RedisTestClient;
 
 /// The data directory of one release.
@@ -108,4 +110,18 @@ async fn data_of_level_11_is_served_before_and_after_the_upgrade_is_finished() {
 #[tokio::test]
 async fn data_of_level_12_is_served_before_and_after_the_upgrade_is_finished() {
     assert_served_before_and_after_the_upgrade(&LEVEL_12).await;
+}
+
+/// On this reason, `kv restore` falls back to `RestoreWrite`.
+#[tokio::test]
+async fn sorted_stream_reports_nodes_behind_until_the_upgrade_is_finished() {
+    let cluster = released_cluster(&LEVEL_12).start_all();
+    assert_released_contents(&cluster, &LEVEL_12).await;
+
+    let address = format!("http://{}:7400", cluster.nodes[0].ip);
+    let mut backups = BackupsClient::connect(address).await.unwrap();
+    let response = backups
+        .restore_load(pb::RestoreLoadRequest::default())
+        .await;
+    assert_eq!(reason(&response.unwrap_err()), "NODES_BEHIND");
 }

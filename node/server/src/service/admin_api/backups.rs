@@ -277,8 +277,14 @@ impl AdminService {
         request: pb::RestoreLoadRequest,
         (authorized, timeout): AdminCtx,
     ) -> Result<pb::RestoreLoadResponse, ApiError> {
-        // A page has thousands of versions, and would delay the other calls of this thread.
+        // The core would call the request invalid, which a client cannot tell from bad data.
         let catalog = self.calls.cluster.catalog();
+        if catalog.level < FeatureLevel::BULK_PAGES {
+            let unfinished = meridian_core::Error::NodesBehind { nodes: Vec::new() };
+            return Err(ApiError::from_core(unfinished));
+        }
+
+        // A page has thousands of versions, and would delay the other calls of this thread.
         let convert = move || convert::restore_page_from_wire(&catalog, request);
         let page = tokio::task::spawn_blocking(convert).await;
         let page = page.map_err(|_panic| ApiError::unexpected_response())??;
