@@ -123,6 +123,7 @@ fn message_hash(message: &PeerMessage) -> u64 {
         PeerMessage::Raft { .. }
         | PeerMessage::Replication { .. }
         | PeerMessage::RaftSnapshot { .. }
+        | PeerMessage::Pulse(_)
         | PeerMessage::Admission(_) => debug_hash(message),
     }
 }
@@ -183,6 +184,7 @@ fn summarize(message: &PeerMessage) -> String {
         PeerMessage::RaftSnapshot { group, body } => {
             format!("snapshot {group} {}", summarize_snapshot(body))
         }
+        PeerMessage::Pulse(_) => "pulse".to_string(),
         PeerMessage::Admission(AdmissionMessage::Hello { .. }) => "hello".to_string(),
         PeerMessage::Admission(AdmissionMessage::HelloResponse { .. }) => "known".to_string(),
         PeerMessage::Relayed(relayed) => {

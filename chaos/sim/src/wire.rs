@@ -93,6 +93,7 @@ fn recode_payloads(message: &mut PeerMessage) -> Result<(), RecordError> {
         PeerMessage::Raft { .. }
         | PeerMessage::Replication { .. }
         | PeerMessage::RaftSnapshot { .. }
+        | PeerMessage::Pulse(_)
         | PeerMessage::Admission(_) => Ok(()),
     }
 }

@@ -21,6 +21,7 @@ impl Core {
             })?;
         self.views.audit(now, &self.tracker)?;
         self.coordinations.audit()?;
+        self.groups.schedule.audit(&self.groups.all, &self.node)?;
         self.groups.iter().try_for_each(|(id, replica)| {
             self.audit_replica(replica)
                 .map_err(|problem| format!("group {id}: {problem}"))

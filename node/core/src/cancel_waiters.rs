@@ -107,7 +107,7 @@ impl Core {
     /// those that wait for a lease, for replication lag to decrease, or for responses from several
     /// zones.
     pub(crate) fn take_unticketed_requests(&mut self) -> Vec<RequestOrigin> {
-        let groups = self.groups.values_mut();
+        let groups = self.groups.all.values_mut();
         let in_groups = groups.flat_map(|replica| replica.leader_state.take_origins());
         self.zone_reads.cancel_all().chain(in_groups).collect()
     }

@@ -75,6 +75,9 @@ pub struct TimingConfig {
     /// allows for a few intercontinental round trips. After that, a partitioned node serves without
     /// confirmation.
     pub store_validation_ms: u64,
+    /// The shortest time between two ticks of a resting replica that has nothing due. The simulator raises
+    /// it, so that periodic work hides no lost wake-up.
+    pub rest_ms_min: u64,
 }
 
 impl TimingConfig {
@@ -100,6 +103,7 @@ impl Default for TimingConfig {
             exchange_interval_ms: 100,
             upgrade_wait_ms: 3_600_000,
             store_validation_ms: 1_500,
+            rest_ms_min: 1_000,
         }
     }
 }
@@ -394,6 +398,25 @@ pub struct InjectedBugs {
     pub recovery: RecoveryBugs,
     /// The bugs in groups with a witness.
     pub witness: WitnessBugs,
+    /// The bugs in idle groups.
+    pub rest: RestBugs,
+}
+
+/// The injected bugs in pulses and resting replicas.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct RestBugs {
+    /// A follower's election timer omits the time since its leader's last pulse.
+    pub wake_resets_election_timer: BugSwitch,
+    /// The pulses of a restarted node count for the groups of its earlier start.
+    pub pulse_ignores_boot: BugSwitch,
+    /// The driver repeats the pulses of a core that waits for its disk.
+    pub pulse_during_disk_stall: BugSwitch,
+    /// A leader whose heartbeats are suspended serves linearizable reads without a read index.
+    pub pulse_confirms_read: BugSwitch,
+    /// A leader suspends its heartbeats although a running follower lacks entries.
+    pub with_follower_behind: BugSwitch,
+    /// A leader rests beyond the next expiry.
+    pub past_expiry: BugSwitch,
 }
 
 /// The injected bugs in the recovery from the loss of a quorum.

@@ -32,6 +32,7 @@ use crate::membership::bootstrap::StoreBootstrap;
 use crate::membership::node_condition::{is_logged_by_leader, lacks_space_for};
 use crate::mirror::Mirrors;
 use crate::node_context::NodeContext;
+use crate::pulses::PulseTable;
 use crate::quorum_recovery::participant::RecoveryParticipant;
 use crate::reads::levels::MultiZoneReads;
 use crate::replica::Replica;
@@ -104,7 +105,8 @@ impl Core {
             return Err(OpenError::Config { message });
         }
         let mut rng = StdRng::from_seed(config.entropy);
-        let boot = rng.random();
+        // In a heartbeat, 0 stands for no boot id.
+        let boot = rng.random::<u64>().max(1);
         let bootstrap = match config.core_index {
             0 => Some(StoreBootstrap::open(
                 &*engine as &dyn Read,
@@ -118,6 +120,7 @@ impl Core {
         let record_cache = RecordCache::with_capacity(config.bounds.record_cache_bytes);
         let mut core = Self {
             node: NodeContext {
+                pulses: PulseTable::new(&config),
                 config,
                 engine,
                 boot_id: boot,
@@ -319,6 +322,7 @@ impl Core {
                 }
             }
             PeerMessage::FastPath { group, message } => self.handle_fast_path(group, *message),
+            PeerMessage::Pulse(pulse) => self.node.pulses.record(from, pulse),
             PeerMessage::Admission(message) => self.handle_bootstrap_message(from, message),
             PeerMessage::Relayed(relayed) => {
                 if let Some((from, message)) =
@@ -397,6 +401,7 @@ impl Core {
         if message.to != group.replica.0 {
             return;
         }
+        group.record_for_suspension(&message, &self.node);
         let is_snapshot = message.msg_type == i32::from(raft::eraftpb::MessageType::MsgSnapshot);
         if is_snapshot && !group.is_witness() && !group.is_snapshot_obsolete(&message) {
             self.tracker
@@ -415,6 +420,7 @@ impl Core {
         let Some(replica) = self.groups.all.get_mut(&id) else {
             return;
         };
+        self.groups.schedule.touch(replica);
         let group = &mut replica.group;
         if group.has_work() || (group.download.has_pages() && self.node.can_store_snapshot(id)) {
             self.groups.active.insert(id);
@@ -463,6 +469,7 @@ impl Core {
         let Some(replica) = self.groups.all.get_mut(&id) else {
             return;
         };
+        self.groups.schedule.touch(replica);
         let group = &mut replica.group;
         let mut context = ReplicationContext {
             now: self.node.now,

@@ -50,6 +50,7 @@ pub mod marks;
 mod membership;
 pub mod mirror;
 mod node_context;
+mod pulses;
 pub mod quorum_recovery;
 pub mod reads;
 mod recovery_steps;

@@ -807,3 +807,15 @@ pub const EXPIRY_MARGIN_MS: u64 = 3_000;
 /// Number of recent write times that a group remembers for entries that it has discarded although
 /// a zone is missing them. They bound the lag of a zone that advances among those entries.
 pub const WRITE_TIME_SAMPLES_MAX: usize = 16;
+
+/// Election timeouts for which a core remembers the last pulse of a peer. It exceeds the longest timeout of
+/// a group whose replicas are far apart.
+pub const PULSE_MEMORY_TIMEOUTS: usize = 120;
+
+/// The longest time between two ticks of a resting replica, and between two heartbeats of its leader. It
+/// bounds the delay of cleanup, and the effect of a lost wake-up.
+pub const REST_MS_MAX: u64 = 10_000;
+
+/// The resting replicas that a core ticks per second, until each waits for [`REST_MS_MAX`]. A core with
+/// fewer replicas ticks each once per second.
+pub const RESTING_TICKS_PER_S: u64 = 64;

@@ -95,6 +95,8 @@ marks! {
     LostEntriesProbed,
     /// A leader begins to transfer its leadership.
     LeaderTransfer,
+    /// A leader stops its heartbeats, because pulses replace them.
+    HeartbeatsSuspended,
     /// A new leader learns how much time its leases have left.
     LeaseTimesInherited,
 

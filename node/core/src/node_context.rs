@@ -22,6 +22,7 @@ use crate::error::Error;
 use crate::ids::{GroupId, KeyspaceId, NodeId, RequestId, ShardId};
 use crate::limits::{REQUEST_ROUND_TRIPS, ROUND_TRIP_MS_MAX};
 use crate::marks::Mark;
+use crate::pulses::PulseTable;
 use crate::time::Now;
 use crate::time::cluster_clock::DriverClockState;
 use crate::time::op_id_clock::OpIdClockReading;
@@ -40,6 +41,7 @@ pub(crate) struct NodeContext {
     /// The routes to the peers that this node cannot reach directly.
     pub(crate) routes: Arc<PeerRoutes>,
     pub(crate) link_delays: LinkDelays,
+    pub(crate) pulses: PulseTable,
     /// The sizes of the keyspaces that have a quota, by lineage, as the driver last measured them.
     pub(crate) keyspace_bytes: Arc<BTreeMap<KeyspaceId, u64>>,
     /// The nodes, including this one, that have reported a shortage of disk space.

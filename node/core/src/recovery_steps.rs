@@ -140,8 +140,7 @@ impl Core {
             }
         }
         for id in &forced {
-            if let Some(replica) = self.groups.remove(id) {
-                self.groups.active.remove(id);
+            if let Some(replica) = self.groups.remove(*id) {
                 self.cancel_group_waiters(replica);
             }
         }

@@ -1,5 +1,5 @@
-//! The periodic work of a core. Each tick makes one pass over all components, and over all Raft
-//! groups except idle (quiescent) ones.
+//! The periodic work of a core. Each tick makes one pass over all components, and over the replicas
+//! that do not rest.
 
 use rand::Rng;
 
@@ -9,9 +9,11 @@ use crate::control::{ControlCommand, ControlOp};
 use crate::core::Core;
 use crate::ids::{GroupId, RequestId};
 use crate::limits::CLEANUP_PER_TICK;
+use crate::membership::Membership;
 use crate::membership::rebalance::{target_members, voter_correction};
 use crate::membership::zone_fencing::{advance_retirements, has_retirement_work};
 use crate::replica::catch_up_space;
+use crate::replica::rest::rest_ms;
 use crate::replication::Replicator;
 
 /// The placeholder request id of a proposed command whose outcome no request waits for.
@@ -20,21 +22,12 @@ const NO_TICKET: RequestId = RequestId(0);
 impl Core {
     pub(crate) fn tick(&mut self) {
         let now = self.node.now;
-        let awake = self.groups.iter();
-        let awake = awake.filter(|(_, replica)| !replica.group.is_quiescent(now));
-        let awake: Vec<GroupId> = awake.map(|(id, _)| *id).collect();
-        self.cleanup_budget = CLEANUP_PER_TICK;
-        self.catch_up_bytes = catch_up_space::bytes_per_group(&self.groups, &self.node);
-        self.anti_entropy_share = self.groups.anti_entropy_share();
-        let limited = self
-            .groups
-            .groups()
-            .filter(|group| group.has_limited_member())
-            .count();
-        for replica in self.groups.values_mut() {
-            replica.group.tick_append_windows(limited);
-            replica.respond_to_zone_waiters(&self.node, &mut self.tracker);
-        }
+        let changed = self.node.pulses.tick();
+        let pulses = self.node.pulses.due(&self.node.config, self.node.boot_id);
+        self.tracker.out.messages.extend(pulses);
+
+        let awake = self.groups.begin_tick(&self.node, &changed);
+        self.share_budgets(&awake);
         for waiter in self
             .tracker
             .waiters
@@ -63,31 +56,29 @@ impl Core {
         for id in &awake {
             self.tick_group(*id);
         }
-        self.members
-            .tick_leader_transfers(&self.node, &mut self.groups, &awake);
-        self.quiesce_idle_groups(&awake);
+        Membership::tick_leader_transfers(&self.node, &mut self.groups, &awake);
         self.close_idle_snapshot_views();
-        self.tick_mirrors();
+        self.tick_mirrors(&awake);
         let raise_level = self.members.tick_upgrade(&self.node);
         self.tick_control_leader(raise_level);
         self.forward_unregistered_stores();
+        self.groups.end_tick(&self.node, &awake);
     }
 
-    /// Makes idle groups quiescent, so that ticks skip them for a while.
-    fn quiesce_idle_groups(&mut self, awake: &[GroupId]) {
+    /// Divides the core's budgets for this tick among the awake groups. Resting ones use none.
+    fn share_budgets(&mut self, awake: &[GroupId]) {
+        self.cleanup_budget = CLEANUP_PER_TICK;
+        self.catch_up_bytes = catch_up_space::bytes_per_group(&self.groups, awake, &self.node);
+        self.anti_entropy_share = self.groups.anti_entropy_share(awake);
+
+        let replicas = self.groups.select(awake);
+        let limited = replicas
+            .filter(|replica| replica.group.has_limited_member())
+            .count();
         for id in awake {
-            let keyspace = self.node.catalog.keyspaces.get(&id.keyspace);
-            let is_altering = keyspace
-                .is_none_or(|record| record.alter.is_some() || record.predecessor.is_some());
-            let is_copying = self
-                .node
-                .catalog
-                .copies
-                .incomplete
-                .contains_key(&id.keyspace);
-            let is_busy = is_altering || is_copying || self.groups.active.contains(id);
-            if let Some(replica) = self.groups.get_mut(id).filter(|_| !is_busy) {
-                replica.quiesce_if_idle(self.node.now);
+            if let Some(replica) = self.groups.get_mut(id) {
+                replica.group.tick_append_windows(limited);
+                replica.respond_to_zone_waiters(&self.node, &mut self.tracker);
             }
         }
     }
@@ -107,6 +98,7 @@ impl Core {
     fn tick_group(&mut self, id: GroupId) {
         let now = self.node.now;
         let target = target_members(&self.node.catalog, id);
+        let rest_ms = rest_ms(id, self.groups.len(), &self.node);
         let Some(replica) = self.groups.all.get_mut(&id) else {
             return;
         };
@@ -123,12 +115,12 @@ impl Core {
                 .extend(group.download.request_page(id, now));
         }
         if self.recovery.is_frozen(&self.node, group) {
-            return;
+            return group.wake();
         }
         if group.recover_from_lost_voter(&self.node.catalog, &mut self.rng) {
             self.groups.active.insert(id);
         }
-        if group.tick(now, self.node.group_round_trip_ms(id), &mut self.rng) {
+        if group.tick(&self.node, &target, rest_ms, &mut self.rng) {
             self.groups.active.insert(id);
         }
         group.tick_witness(&self.node.config.bounds);

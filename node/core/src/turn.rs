@@ -173,7 +173,6 @@ impl Core {
             let Some(group) = self.groups.group_mut(id) else {
                 continue;
             };
-            group.wake();
             let mut finished = group.finish_turn(&mut self.tracker.out);
             group.override_election_timeout(&mut self.rng);
             // This must come after Raft's `Ready` is finished. A message that was stepped earlier

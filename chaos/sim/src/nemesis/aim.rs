@@ -67,6 +67,7 @@ impl Frequency {
             | Mark::MembersChanged
             | Mark::RelayChanged
             | Mark::LeaderTransfer
+            | Mark::HeartbeatsSuspended
             | Mark::AntiEntropyBegan
             | Mark::AntiEntropyEnded
             | Mark::HandoverAdopted

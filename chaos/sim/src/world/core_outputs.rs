@@ -33,6 +33,7 @@ pub(super) fn response_in(message: &PeerMessage, own: NodeId) -> Option<&Result<
         | PeerMessage::Replication { .. }
         | PeerMessage::RaftSnapshot { .. }
         | PeerMessage::FastPath { .. }
+        | PeerMessage::Pulse(_)
         | PeerMessage::Admission(_)
         | PeerMessage::Relayed(_) => None,
     }

@@ -13,8 +13,7 @@ use meridian_sim::run::{RunReport, run};
 use meridian_sim::scenario::{RunOptions, ScenarioToggle, Topology};
 use meridian_sim::trace::TraceWriter;
 
-/// The seeds to try until the injected bug is detected. One seed in 10 to 20 detects it, including
-/// the first seed of this range.
+/// The seeds to try until the injected bug is detected. One seed in 10 to 20 detects it.
 const SEEDS: std::ops::Range<u64> = 19..80;
 
 fn run_seed(seed: u64, mode: Mode, injected_bugs: InjectedBugs) -> RunReport {
@@ -54,10 +53,18 @@ fn caches_are_invalidated_for_every_change_in_each_mode() {
 
 #[test]
 fn change_without_an_invalidation_is_detected() {
-    let mut reports =
-        SEEDS.map(|seed| run_seed(seed, Mode::Async, InjectedBug::CompareInSilence.switches()));
-    let violation = reports.find_map(|report| report.violation).unwrap();
-    assert_eq!(violation.check, "caches", "{}", violation.message);
+    // The bug also leaves a gap in the changes, which a watcher may find first.
+    let is_detected = |seed: &u64| {
+        let report = run_seed(*seed, Mode::Async, InjectedBug::CompareInSilence.switches());
+        report
+            .violation
+            .is_some_and(|violation| violation.check == "caches")
+    };
+    let seed = SEEDS.into_iter().find(is_detected).unwrap();
+    assert_eq!(
+        run_seed(seed, Mode::Async, InjectedBugs::default()).failure_line(),
+        None
+    );
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use meridian_sim::injected_bugs::InjectedBug;
 use meridian_sim::scenario::ScenarioKind;
 
-use crate::disasters::expect_detected;
+use crate::disasters::{expect_detected, expect_detected_by_any};
 
 #[test]
 fn clear_that_deletes_unseen_fields_is_detected() {
@@ -16,10 +16,10 @@ fn clear_that_deletes_unseen_fields_is_detected() {
 
 #[test]
 fn index_that_omits_a_field_is_detected() {
-    expect_detected(
+    expect_detected_by_any(
         ScenarioKind::Collections,
         InjectedBug::IndexSkipsReadded,
-        "maps",
+        &["caches", "maps", "mirrors"],
     );
 }
 

@@ -45,6 +45,11 @@ fn run_seed(
 
 /// Asserts that the checker `check` detects `bug` in an early seed, which passes without the bug.
 pub(crate) fn expect_detected(kind: ScenarioKind, bug: InjectedBug, check: &str) {
+    expect_detected_by_any(kind, bug, &[check]);
+}
+
+/// Like [`expect_detected`], for a bug whose wrong result the first of several checks finds.
+pub(crate) fn expect_detected_by_any(kind: ScenarioKind, bug: InjectedBug, checks: &[&str]) {
     // With three zones, a follower knows that an entry is committed as soon as it has stored it.
     let needs_five = bug == InjectedBug::RecoverDropsTail;
     let topology = Some(if needs_five {
@@ -58,7 +63,7 @@ pub(crate) fn expect_detected(kind: ScenarioKind, bug: InjectedBug, check: &str)
     let is_detected = |seed: &u64| {
         run_seed(kind, *seed, topology, Some(bug))
             .violation
-            .is_some_and(|violation| violation.check == check)
+            .is_some_and(|violation| checks.contains(&violation.check))
     };
     let seed = (1..=30).find(is_detected).unwrap();
     assert_eq!(run_seed(kind, seed, topology, None).failure_line(), None);

@@ -70,7 +70,7 @@ fn an_impl_block_is_reported_only_outside_the_module_of_its_type() {
         assert_eq!(found("leases/mod.rs", misplaced).len(), 1, "{misplaced}");
     }
     for (file, allowed) in [
-        ("consensus/quiescence.rs", "impl Group {"),
+        ("consensus/idle.rs", "impl Group {"),
         ("replica/mod.rs", "impl Replica {"),
         ("ids.rs", "impl GroupId {"),
         ("ids.rs", "impl From<Group> for Side {"),

@@ -17,6 +17,7 @@ const LAYERS: &[&str] = &[
     "config",
     "api",
     "collections",
+    "pulses",
     "node_context",
     "tracker",
     "store",

@@ -30,6 +30,7 @@ pub fn outgoing(message: PeerMessage, index: u64) -> PeerMessage {
         | PeerMessage::Replication { .. }
         | PeerMessage::RaftSnapshot { .. }
         | PeerMessage::FastPath { .. }
+        | PeerMessage::Pulse(_)
         | PeerMessage::Admission(_)
         | PeerMessage::Relayed(_) => message,
     }
@@ -52,6 +53,7 @@ fn target_core(message: &PeerMessage, catalog: &Catalog, cores: usize) -> usize 
         | PeerMessage::FastPath { group, .. } => core_for_shard(group.shard, cores),
         PeerMessage::Replication { to, .. } => core_for_shard(to.shard, cores),
         PeerMessage::Forward { request, .. } => core_for_shard(request.shard(catalog), cores),
+        PeerMessage::Pulse(pulse) => core_for_shard(pulse.shard, cores),
         PeerMessage::Admission(_) => 0,
         PeerMessage::Relayed(relayed) => target_core(&relayed.message, catalog, cores),
     }
@@ -70,6 +72,7 @@ pub(crate) fn strip_core_index(message: PeerMessage) -> PeerMessage {
         | PeerMessage::Replication { .. }
         | PeerMessage::RaftSnapshot { .. }
         | PeerMessage::FastPath { .. }
+        | PeerMessage::Pulse(_)
         | PeerMessage::Admission(_)
         | PeerMessage::Relayed(_) => message,
     }

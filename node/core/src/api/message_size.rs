@@ -52,6 +52,7 @@ pub fn estimate_size(message: &PeerMessage) -> usize {
             FastPathBody::Stored(report) => report.proposals.len() * OVERHEAD / 2,
             FastPathBody::Poll(_) | FastPathBody::PollResponse(_) => 0,
         },
+        PeerMessage::Pulse(_) => 0,
         PeerMessage::Admission(_) => OVERHEAD,
         PeerMessage::Relayed(relayed) => estimate_size(&relayed.message),
     };

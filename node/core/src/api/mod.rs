@@ -26,6 +26,7 @@ pub mod node_condition;
 pub mod node_requests;
 pub mod packed_records;
 pub mod peer_message;
+pub mod pulse;
 pub mod put_then_add;
 pub mod quorum_recovery;
 pub mod read_levels;

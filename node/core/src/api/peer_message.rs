@@ -9,6 +9,7 @@ use raft::eraftpb;
 use crate::api::fast_path::FastPathMessage;
 use crate::api::message_relay::RelayedMessage;
 use crate::api::packed_records::PackedRecords;
+use crate::api::pulse::Pulse;
 use crate::api::request::{Request, Response};
 use crate::api::write::Effect;
 use crate::error::Error;
@@ -78,6 +79,9 @@ pub enum PeerMessage {
         /// The message.
         message: Box<FastPathMessage>,
     },
+    /// Shows that a core is running. Requires
+    /// [`FeatureLevel::PULSES`](crate::catalog::feature_level::FeatureLevel::PULSES).
+    Pulse(Pulse),
 }
 
 /// The messages of replication between zones, which the receiver drives. See

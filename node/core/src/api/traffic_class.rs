@@ -136,9 +136,10 @@ impl TrafficClassifier {
             PeerMessage::RaftSnapshot { body, .. } => {
                 matches!(body, RaftSnapshotMessage::Page { .. })
             }
-            PeerMessage::Raft { .. } | PeerMessage::FastPath { .. } | PeerMessage::Admission(_) => {
-                false
-            }
+            PeerMessage::Raft { .. }
+            | PeerMessage::FastPath { .. }
+            | PeerMessage::Pulse(_)
+            | PeerMessage::Admission(_) => false,
         };
         Some(if is_bulk {
             TrafficClass::Bulk

@@ -241,6 +241,9 @@ impl FeatureLevel {
     /// A page of a directory listing can end among deleted keys. Same level as `TTL_CHANGES`.
     pub const BOUNDED_DIRECTORIES: Self = Self::TTL_CHANGES;
 
+    /// Pulses replace the heartbeats of idle groups, and idle subscriptions last. Same level as `TTL_CHANGES`.
+    pub const PULSES: Self = Self::TTL_CHANGES;
+
     /// The newest level that this release supports.
     pub const NEWEST: Self = Self::TTL_CHANGES;
 

@@ -115,7 +115,8 @@ impl Group {
         }
         // Reads stay queued until the leader has committed an entry of its own term.
         if !self.reads.waiting.is_empty() && self.has_committed_in_term() {
-            let is_only_voter = self.is_only_voter();
+            let is_only_voter = self.is_only_voter()
+                || (self.bug_pulse_confirms_read.is_on() && self.suspension.is_clock_stopped());
             let announced = if self.fast_path.bugs.read_index_at_commit.is_on() {
                 0
             } else {
@@ -275,6 +276,7 @@ impl Group {
         let mut messages = ready.take_messages();
         self.witness.attach_discard_index(&mut messages);
         self.attach_retained_position(&mut messages);
+        self.suspension.attach_mark(&mut messages);
         self.fast_path.attach_lease_holders(&mut messages);
         self.notified_commits
             .send_messages(self.id, messages, context.out);
@@ -397,6 +399,7 @@ impl Group {
     pub(crate) fn finish_turn(&mut self, out: &mut Outputs) -> FinishedTurn {
         if let Some(mut ready) = self.ready.take() {
             let mut messages = ready.take_persisted_messages();
+            self.suspension.attach_mark(&mut messages);
             self.fast_path.attach_lease_holders(&mut messages);
             self.notified_commits.send_messages(self.id, messages, out);
             self.commit_as_follower(self.log().last_entry_index());

@@ -29,7 +29,7 @@
 //! * `commit_notify`: sends the commit index to followers.
 //!
 //! Supporting modules:
-//! * `leadership`: election timeouts and leadership transfer.
+//! * `leadership`: election timeouts, leadership transfer, and the suspension of heartbeats.
 //! * `conf_change`: membership changes, and recovery when one of two voters is lost.
 //! * `raft_snapshot`: sends and installs Raft snapshots.
 //! * `multi_zone`: groups that span zones.
@@ -38,7 +38,8 @@
 //! * `recovery`: damaged, lost and rolled-back stores, and lost quorums.
 //! * `page_install`: loads the keys of a bulk copy before the entry that installs them.
 //! * `fill`: replicas that lack the data of an alter or a restore.
-//! * `single_replica` and `quiescence`: optimizations for groups with one replica.
+//! * `single_replica`: optimizations for groups with one replica.
+//! * `idle`: whether the group needs the next tick.
 //! * `catalog_settings`: copies settings from the catalog into the log.
 //! * `applied_index_history`: the applied index at earlier times, for op id eviction.
 
@@ -52,6 +53,7 @@ mod fast_path;
 mod fill;
 pub(crate) mod group_events;
 mod group_turn;
+mod idle;
 mod leadership;
 pub(crate) mod log;
 pub(crate) mod log_records;
@@ -59,7 +61,6 @@ mod log_retention;
 mod multi_zone;
 mod page_install;
 mod proposals;
-mod quiescence;
 pub(crate) mod raft_snapshot;
 mod raft_view;
 mod read_index;
@@ -78,11 +79,13 @@ use std::sync::Arc;
 use applied_index_history::AppliedIndexHistory;
 use az::SaturatingAs;
 use commit_notify::NotifiedCommits;
+use conf_change::TargetMembers;
 use conf_change::barrier::ConfChangeBarrier;
 use fast_path::state::FastPathState;
 use leadership::peer_activity::PeerActivity;
 use leadership::raft_clock::RaftClock;
 use leadership::role::ObservedRole;
+use leadership::suspension::Suspension;
 use leadership::transfer::LeaderTransfer;
 use log::GroupLog;
 use log_retention::LogRetention;
@@ -114,8 +117,8 @@ use crate::error::Error;
 use crate::ids::{GroupId, NodeId, ReplicaId, RequestId};
 use crate::limits::{APPENDS_IN_FLIGHT_MAX, ENTRY_BYTES_MAX};
 use crate::log::command::{Command, Op, WriteOp};
+use crate::node_context::NodeContext;
 use crate::shard::{ResolvedTxnPart, Shard};
-use crate::time::Now;
 use crate::time::op_id_clock::OP_ID_RETENTION_MS_MIN;
 
 pub(crate) use group_events::AppliedOpOutcome;
@@ -150,8 +153,8 @@ pub(crate) struct Group {
     pub(crate) fill: Option<Fill>,
     /// The monotonic time at which this process opened the group.
     pub(crate) opened_ns: u64,
-    /// The monotonic time until which ticks skip this group because it is idle (see `quiescence`).
-    quiescent_until_ns: u64,
+    /// Whether the next tick must visit this group, even if it appears idle.
+    wants_tick: bool,
     raft: RawNode<GroupLog>,
     /// Operations that wait to be proposed to Raft in the next event loop iteration.
     queue: Vec<Op>,
@@ -191,11 +194,14 @@ pub(crate) struct Group {
     /// The ticks since the last message from each replica. Meaningful only while this replica
     /// leads.
     activity: PeerActivity,
+    suspension: Suspension,
     stalled_commits: StalledCommits,
     /// The nodes that should not lead, each with its condition.
     pub(crate) ineligible_nodes: Arc<UnhealthyNodes>,
     /// Injected bug: learners count toward the commit quorum.
     bug_counts_learners: BugSwitch,
+    /// Injected bug: pulses confirm a read index.
+    bug_pulse_confirms_read: BugSwitch,
     transfer: LeaderTransfer,
     pub(crate) damage: StoreDamageState,
     notified_commits: NotifiedCommits,
@@ -231,6 +237,13 @@ fn raft_config(id: GroupId, replica: ReplicaId, applied: u64, config: &CoreConfi
         skip_bcast_commit: id != GroupId::CONTROL,
         ..Config::default()
     }
+}
+
+fn open_raft(id: GroupId, config: &Config, log: GroupLog) -> Result<RawNode<GroupLog>, Error> {
+    let logger = slog::Logger::root(slog::Discard, slog::o!());
+    RawNode::new(config, log, &logger).map_err(|error| Error::Corruption {
+        detail: format!("group {id}: {error}"),
+    })
 }
 
 /// Builds the [`RaftView`] of a group. Unlike a method, it borrows only the fields that it names.
@@ -276,10 +289,7 @@ impl Group {
         // A replica grants leases only after it has stored a leader's term, which is at least 2.
         let may_have_granted = id.spans_zones() && log.hard_state().term > 1;
         let retention = LogRetention::new(log.last_spilled().map(|_| log.truncated().index));
-        let logger = slog::Logger::root(slog::Discard, slog::o!());
-        let raft = RawNode::new(&raft_config, log, &logger).map_err(|error| Error::Corruption {
-            detail: format!("group {id}: {error}"),
-        })?;
+        let raft = open_raft(id, &raft_config, log)?;
         Ok(Self {
             id,
             replica,
@@ -292,7 +302,7 @@ impl Group {
             is_recovered: false,
             fill: None,
             opened_ns: 0,
-            quiescent_until_ns: 0,
+            wants_tick: false,
             raft,
             queue: Vec::new(),
             control_queue: Vec::new(),
@@ -314,9 +324,11 @@ impl Group {
             retention,
             fast_path: FastPathState::new(config.injected_bugs.fast_path, may_have_granted),
             activity: PeerActivity::default(),
+            suspension: Suspension::default(),
             stalled_commits: StalledCommits::default(),
             ineligible_nodes: Arc::default(),
             bug_counts_learners: config.injected_bugs.count_learners,
+            bug_pulse_confirms_read: config.injected_bugs.rest.pulse_confirms_read,
             transfer: LeaderTransfer::default(),
             damage: StoreDamageState::default(),
             notified_commits: NotifiedCommits::default(),
@@ -450,25 +462,34 @@ impl Group {
     }
 
     /// Advances Raft and the group's tick counters by one tick. Returns whether the group needs a
-    /// turn even if Raft has no work. `round_trip_ms` is the longest round trip to the other replicas.
-    pub(crate) fn tick(&mut self, now: Now, round_trip_ms: u64, rng: &mut StdRng) -> bool {
-        let applied = self.machine.applied();
+    /// turn even if Raft has no work. `rest_ms` is the interval of heartbeats while pulses replace them.
+    pub(crate) fn tick(
+        &mut self,
+        node: &NodeContext,
+        target: &TargetMembers,
+        rest_ms: u64,
+        rng: &mut StdRng,
+    ) -> bool {
+        let (now, applied) = (node.now, self.machine.applied());
+        self.wants_tick = false;
         self.min_retention.record(now, applied);
         self.max_retention.record(now, applied);
         self.retention.record_applied(now, applied);
         self.activity.tick();
         self.stalled_commits.tick();
         if let Some(multi_zone) = &mut self.multi_zone {
-            multi_zone.write_load.tick();
+            multi_zone.write_load.tick(1);
         }
 
-        let tick = self.clock.tick(round_trip_ms);
+        let tick = self.clock.tick(node.group_round_trip_ms(self.id));
         self.election_ticks = self.clock.core_election_ticks();
-        if tick.advances {
-            self.raft.tick();
-        }
-        if tick.needs_heartbeat {
-            self.raft.ping();
+        if !self.tick_suspension(node, target, rest_ms) {
+            if tick.advances {
+                self.raft.tick();
+            }
+            if tick.needs_heartbeat {
+                self.raft.ping();
+            }
         }
 
         self.override_election_timeout(rng);
@@ -566,6 +587,7 @@ impl Group {
             rejections: RejectReasons::default(),
             lease_grace_until_ms: None,
             is_witness: self.is_witness(),
+            rested_ms: None,
             witness_log: self.witness.log_usage(),
             backlogs: GroupBacklogs {
                 has_erased_copy: self.download.has_erased_early,

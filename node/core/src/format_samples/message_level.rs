@@ -50,6 +50,10 @@ impl VariantLevels {
             PeerMessage::Forward { request, .. } => self.of_value(request),
             PeerMessage::ForwardResponse { result, .. } => self.of_value(result),
             PeerMessage::FastPath { message, .. } => self.of_value(message),
+            PeerMessage::Pulse(_) => Ok(MessageLevel {
+                level: FeatureLevel::PULSES,
+                cause: ("PeerMessage", "Pulse"),
+            }),
             PeerMessage::Raft { group, message }
                 if message.msg_type() == MessageType::MsgAppend =>
             {

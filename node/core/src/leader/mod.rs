@@ -71,12 +71,15 @@ impl LeaderState {
         self.leases.expiry.has_backlog()
     }
 
-    /// Returns whether no lease is active or awaited, no expiry is overdue, no response is delayed for a
-    /// multi-shard read, and no transaction decision is pending.
-    pub(crate) fn is_idle(&self) -> bool {
-        self.leases.is_empty()
+    /// Returns whether no lease is active or awaited, no expiry is overdue, no transaction decision is
+    /// pending, and no request or response waits here.
+    pub(crate) fn is_idle(&self, is_leader: bool) -> bool {
+        (!is_leader || self.leases.is_empty())
+            && self.final_deadlines.is_empty()
             && !self.has_expiry_backlog()
             && self.view_barrier.is_empty()
             && self.decisions.is_empty()
+            && self.backpressure.is_idle()
+            && self.zone_acks.is_empty()
     }
 }

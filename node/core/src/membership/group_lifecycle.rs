@@ -218,8 +218,12 @@ impl Core {
         self.erase_released_groups();
         for group in self.groups.groups_mut() {
             group.update_zones(&catalog, &self.node.config.injected_bugs);
-            group.wake();
         }
+        let members = local.values().flat_map(|(record, _)| &record.voters);
+        self.node.pulses.recipients = members
+            .map(|member| member.node())
+            .filter(|node| *node != replica.node() && catalog.level >= FeatureLevel::PULSES)
+            .collect();
         for (record, replica) in local.into_values() {
             if !self.groups.contains_key(&record.id) {
                 if self.is_erasing() {
@@ -244,6 +248,7 @@ impl Core {
                     record.disk_lost && catalog.level >= FeatureLevel::AGREED_TIME;
             }
         }
+        self.members.share_conditions(&self.node, &mut self.groups);
         Ok(())
     }
 
@@ -275,8 +280,7 @@ impl Core {
     /// Closes a group that is no longer placed on this core, responds to its waiting requests, and
     /// erases its records unless they are retained.
     fn drop_group(&mut self, id: GroupId) {
-        if let Some(mut replica) = self.groups.remove(&id) {
-            self.groups.active.remove(&id);
+        if let Some(mut replica) = self.groups.remove(id) {
             self.tracker.remove_local_leader(id);
             let staged = replica.group.download.take_staged();
             let is_complete = replica.group.log().is_complete() || staged.is_sealed();

@@ -55,6 +55,7 @@ impl Core {
                 mirrors.is_served_in(keyspace, zone)
             });
             let report = report?;
+            replica.group.wake();
             let is_due = replica.last_alter_report.try_record(&report, node.now);
             is_due.then_some((report, replica.last_alter_report.attempts))
         });

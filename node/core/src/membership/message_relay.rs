@@ -228,6 +228,7 @@ impl Membership {
             | PeerMessage::ForwardResponse { .. }
             | PeerMessage::Replication { .. }
             | PeerMessage::FastPath { .. }
+            | PeerMessage::Pulse(_)
             | PeerMessage::RaftSnapshot { .. } => RelayedMessage {
                 from: node.config.node,
                 to,

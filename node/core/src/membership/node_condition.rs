@@ -51,12 +51,10 @@ impl Membership {
     /// Starts leadership transfers for the groups that another node should lead. The number of
     /// concurrent transfers is limited, because each one briefly leaves its group without a leader.
     pub(crate) fn tick_leader_transfers(
-        &self,
         node: &NodeContext,
         groups: &mut Groups,
         awake: &[GroupId],
     ) {
-        self.share_conditions(node, groups);
         let in_progress = awake.iter().filter_map(|id| groups.group(*id));
         let in_progress = in_progress.filter(|group| group.is_transferring_leadership());
         let mut transfers_left = LEADER_TRANSFERS_MAX.saturating_sub(in_progress.count());
@@ -100,6 +98,7 @@ pub(crate) fn lacks_space_for(node: &NodeContext, message: &PeerMessage) -> bool
         | PeerMessage::Forward { .. }
         | PeerMessage::ForwardResponse { .. }
         | PeerMessage::FastPath { .. }
+        | PeerMessage::Pulse(_)
         | PeerMessage::Admission(_)
         | PeerMessage::Relayed(_) => false,
     }

@@ -58,6 +58,10 @@ impl ChangedKeyLists {
         list
     }
 
+    pub(super) fn is_tracked(&self, place: ShardPrefix) -> bool {
+        self.shards.contains_key(&place)
+    }
+
     /// Drops the lists of the shards for which `is_needed` does not hold.
     pub(super) fn retain(&mut self, is_needed: impl Fn(ShardPrefix) -> bool) {
         self.shards.retain(|place, _| is_needed(*place));
@@ -65,7 +69,7 @@ impl ChangedKeyLists {
 
     /// Adds the keys that `batch` writes. Beyond `bytes_max`, the longest list loses its older half.
     pub(super) fn record_batch(&mut self, batch: &Batch, bytes_max: u64) -> Result<(), Error> {
-        if self.shards.is_empty() {
+        if self.shards.is_empty() || batch.is_empty() {
             return Ok(());
         }
         for op in batch {

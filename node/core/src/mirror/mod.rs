@@ -96,6 +96,9 @@ use crate::tracker::{InternalCall, RequestTracker};
 pub(crate) use reads::serve;
 pub(crate) use retained::survey_retained;
 
+/// The interval between two passes over all mirrored shards.
+const PASS_INTERVAL_MS: u64 = 1_000;
+
 /// A core's mirroring state, both for keyspaces whose home is this zone and for keyspaces that this
 /// zone mirrors.
 #[derive(Default)]
@@ -110,6 +113,10 @@ pub(crate) struct Mirrors {
     coordinators: BTreeMap<KeyspaceId, MirrorCoordinator>,
     /// In a mirror zone: the shards that this core mirrors.
     shards: BTreeMap<(KeyspaceId, ShardId), MirrorShard>,
+    /// Those of them that may have something to fetch or write. Turns and most ticks skip the others.
+    busy_shards: BTreeSet<(KeyspaceId, ShardId)>,
+    /// The time of the next pass over all of them, and the catalog revision of the last one.
+    next_pass: (u64, u64),
     /// In a mirror zone: the anti-entropy sessions that copy a mirror's data into the keyspace that
     /// replaces the mirrored one, by session id.
     seeds: BTreeMap<u64, SeedSession>,
@@ -167,14 +174,28 @@ impl Mirrors {
         })
     }
 
+    /// Visits all shards once per interval and catalog: drops those that are no longer needed, and lets the
+    /// others run their timers. Returns the storage ranges to delete.
+    fn pass_over_shards(&mut self, node: &NodeContext) -> Vec<StorageKeyRange> {
+        let (due_ns, revision) = self.next_pass;
+        if node.now.mono_ns < due_ns && revision == node.catalog.revision {
+            return Vec::new();
+        }
+        self.next_pass = (node.now.after_ms(PASS_INTERVAL_MS), node.catalog.revision);
+
+        let mut ranges = self.drop_obsolete(node);
+        ranges.extend(self.drop_moved_shards(node));
+        self.busy_shards = self.shards.keys().copied().collect();
+        ranges
+    }
+
     /// Removes the state of mirrors that are no longer needed. Returns the storage ranges to
     /// delete.
     fn drop_obsolete(&mut self, node: &NodeContext) -> Vec<StorageKeyRange> {
         let mirrored = self.coordinators.keys().copied();
         let mirrored = mirrored.chain(self.shards.keys().map(|(id, _)| *id));
-        let kept: BTreeSet<KeyspaceId> = mirrored
-            .filter(|id| self.retains_mirror(node, *id))
-            .collect();
+        let mut kept: BTreeSet<KeyspaceId> = mirrored.collect();
+        kept.retain(|id| self.retains_mirror(node, *id));
         let removed = self.shards.extract_if(.., |(id, _), _| !kept.contains(id));
         let removed = removed
             .flat_map(|((keyspace, shard), _)| mirror_ranges(ShardPrefix { keyspace, shard }));

@@ -6,19 +6,19 @@ use crate::catalog::Keyspace;
 use crate::catalog::mirror_placement::mirror_zones;
 use crate::consensus::Group;
 use crate::core::Core;
-use crate::ids::{KeyspaceId, ShardId};
+use crate::ids::{GroupId, KeyspaceId, ShardId};
 
 impl Core {
     /// Runs all periodic mirroring work for one tick.
-    pub(crate) fn tick_mirrors(&mut self) {
+    pub(crate) fn tick_mirrors(&mut self, awake: &[GroupId]) {
         if self.node.catalog.revision == 0 {
             return;
         }
         self.mirrors.load(&self.node, &mut self.tracker);
+        let has_new_catalog = self.mirrors.next_pass.1 != self.node.catalog.revision;
+        self.drop_unneeded_change_lists(awake, has_new_catalog);
         self.ranges_to_delete
-            .extend(self.mirrors.drop_obsolete(&self.node));
-        self.ranges_to_delete
-            .extend(self.mirrors.drop_moved_shards(&self.node));
+            .extend(self.mirrors.pass_over_shards(&self.node));
         self.tick_cuts();
         for due_report in self.mirrors.tick_freezes(&self.node) {
             self.send_mirror_report(due_report);
@@ -34,15 +34,32 @@ impl Core {
         self.mirrors.expire_seed_sessions(self.node.now);
     }
 
-    /// Takes cuts of the mirrored keyspaces whose first shard this core leads, and abandons the
-    /// cuts of all others.
-    fn tick_cuts(&mut self) {
+    /// Drops the lists of changed keys of the shards that this core no longer leads, or that have no mirror.
+    /// A replica that has lost its leadership is awake.
+    fn drop_unneeded_change_lists(&mut self, awake: &[GroupId], has_new_catalog: bool) {
+        let mut replicas = self.groups.select(awake);
+        let has_former_leader = replicas.any(|replica| {
+            !replica.group.is_leader()
+                && self
+                    .mirrors
+                    .changed_keys
+                    .is_tracked(replica.group.id.into())
+        });
+        if !has_former_leader && !has_new_catalog {
+            return;
+        }
+
         self.mirrors.changed_keys.retain(|place| {
             let group = self.node.serving_group(place.keyspace, place.shard);
             let group = group.and_then(|group| self.groups.group(group));
             group.is_some_and(Group::is_leader)
                 && !mirror_zones(&self.node.catalog, place.keyspace).is_empty()
         });
+    }
+
+    /// Takes cuts of the mirrored keyspaces whose first shard this core leads, and abandons the
+    /// cuts of all others.
+    fn tick_cuts(&mut self) {
         if self.node.is_short_of_space() {
             self.views.shorten_lifetimes(self.node.now);
         }

@@ -196,6 +196,7 @@ impl RecoveryParticipant {
                 | PeerMessage::ForwardResponse { .. }
                 | PeerMessage::Replication { .. }
                 | PeerMessage::RaftSnapshot { .. }
+                | PeerMessage::Pulse(_)
                 | PeerMessage::Admission(_)
                 | PeerMessage::Relayed(_) => false,
             }

@@ -4,22 +4,28 @@
 //! lacks. Usually only a few groups are busy, so any one of them may use all of it.
 
 use super::groups::Groups;
+use crate::consensus::Group;
+use crate::ids::GroupId;
 use crate::node_context::NodeContext;
 
 /// Returns the disk space that each group may currently use for members and zones that are behind.
-pub(crate) fn bytes_per_group(groups: &Groups, node: &NodeContext) -> u64 {
-    let bounds = &node.config.bounds;
+/// A group that uses any stays awake.
+pub(crate) fn bytes_per_group(groups: &Groups, awake: &[GroupId], node: &NodeContext) -> u64 {
     if node.is_short_of_space() {
         return 0;
     }
 
-    let usages = groups.values().map(|replica| {
-        let group = &replica.group;
-        let outbox_bytes = group.shard().map_or(0, |shard| shard.meta().outbox_bytes);
-        let outbox_excess = outbox_bytes.saturating_sub(bounds.outbox_bytes_max);
-        outbox_excess.saturating_add(group.log().spilled_bytes())
-    });
-    fair_share(bounds.catch_up_bytes, usages)
+    let usages = groups
+        .select(awake)
+        .map(|replica| used_bytes(&replica.group, node));
+    fair_share(node.config.bounds.catch_up_bytes, usages)
+}
+
+/// Returns the part of the budget that a group uses.
+pub(super) fn used_bytes(group: &Group, node: &NodeContext) -> u64 {
+    let outbox_bytes = group.shard().map_or(0, |shard| shard.meta().outbox_bytes);
+    let outbox_excess = outbox_bytes.saturating_sub(node.config.bounds.outbox_bytes_max);
+    outbox_excess.saturating_add(group.log().spilled_bytes())
 }
 
 /// Returns the whole `budget` while the `usages` fit into it, and otherwise an equal share for each

@@ -10,13 +10,16 @@ pub(crate) mod catch_up_space;
 mod copy_progress;
 pub(crate) mod groups;
 pub(crate) mod mirror_progress;
+pub(crate) mod rest;
 pub(crate) mod staleness;
+mod tick_schedule;
 mod waiting_reads;
 
 use alter_progress::AlterProgress;
 use alter_report::LastAlterReport;
 use copy_progress::CopyProgress;
 use mirror_progress::MirrorProgress;
+use rest::RestState;
 use staleness::StalenessTracker;
 use waiting_reads::WaitingReads;
 
@@ -58,6 +61,7 @@ pub(crate) struct Replica {
     /// The last progress report that this group sent to the control group, kept to limit how often
     /// it is repeated.
     pub(crate) last_alter_report: LastAlterReport,
+    pub(crate) rest: RestState,
 }
 
 impl Replica {
@@ -74,6 +78,7 @@ impl Replica {
             alter: AlterProgress::default(),
             copies: CopyProgress::default(),
             last_alter_report: LastAlterReport::default(),
+            rest: RestState::default(),
         }
     }
 
@@ -112,14 +117,6 @@ impl Replica {
     pub(crate) fn reset_leader_state(&mut self) -> Vec<RequestOrigin> {
         self.replication.reset();
         self.leader_state.reset()
-    }
-
-    /// Lets the core's periodic ticks skip this replica for a while, if none of its components has
-    /// anything to do.
-    pub(crate) fn quiesce_if_idle(&mut self, now: Now) {
-        if self.leader_state.is_idle() && self.replication.is_quiescent() {
-            self.group.quiesce_if_idle(now);
-        }
     }
 
     /// Responds to `request` once `zones` zones have all that the transaction `op_id` has written here.
@@ -180,6 +177,7 @@ impl Replica {
         GroupStatus {
             breach_ms: self.leader_state.backpressure.breach_ms,
             rejections: self.current_rejections(node),
+            rested_ms: self.rest.rested_ms(node.now),
             lease_grace_until_ms: self
                 .leader_state
                 .leases

@@ -178,6 +178,12 @@ impl StalenessTracker {
         !(group.is_leader() && group.is_only_voter()) && self.has_timed_out(group.id)
     }
 
+    /// Whether the replica must probe every second: for its `bounded` readers, or to learn that its leader
+    /// responds again.
+    pub(crate) fn needs_frequent_probes(&self, group: &Group) -> bool {
+        self.has_bounded_readers || self.is_leader_unresponsive(group)
+    }
+
     /// Returns a staleness probe for every group that this replica measures itself against, unless
     /// one is in flight or was sent within `after_ms`.
     pub(crate) fn start_probes(

@@ -11,8 +11,8 @@ use crate::api::inputs_outputs::Outputs;
 use crate::api::link_delays::LinkDelays;
 use crate::api::message_relay::PeerRoutes;
 use crate::api::peer_message::{PeerMessage, ReplicationMessage};
-use crate::catalog::Catalog;
 use crate::catalog::shard_split::KeyFilter;
+use crate::catalog::{Catalog, GroupRecord};
 use crate::config::CoreConfig;
 use crate::ids::{GroupId, NodeId, ReplicationEndpoint};
 use crate::replication::work_share::WorkShare;
@@ -71,6 +71,12 @@ impl ReplicationContext<'_> {
             .nodes
             .get(&node)
             .map_or(0, |record| self.link_delays.outbound_ms(record.zone))
+    }
+
+    /// Returns whether no message reaches any replica of `peer`.
+    pub(super) fn is_down(&self, peer: &GroupRecord) -> bool {
+        let mut nodes = peer.voters.iter().map(|voter| voter.node());
+        nodes.all(|node| self.routes.down.contains(&node))
     }
 
     /// Returns whether an alter or a restore must stop filling the group for lack of disk space.

@@ -69,6 +69,7 @@ use crate::api::peer_message::ReplicationMessage;
 use crate::api::restart_reason::RestartReason;
 use crate::api::write::Effect;
 use crate::catalog::Catalog;
+use crate::catalog::feature_level::FeatureLevel;
 use crate::catalog::replication_peers::{find_peer, overlapping_groups};
 use crate::consensus::group_events::AppliedCommand;
 use crate::consensus::{Group, Proposer};
@@ -172,7 +173,7 @@ impl Replicator {
         if !is_accepted(context, id, from, &body) {
             return;
         }
-        self.record_arrival(proposer, from, &body, context.now);
+        let is_lasting = self.record_arrival(proposer, (from, reply_to), &body, context);
         match body {
             ReplicationMessage::Subscribe {
                 received,
@@ -194,6 +195,7 @@ impl Replicator {
                     omit_own,
                     rewind,
                     incarnation,
+                    is_lasting,
                     filter: context.key_filter(id, from),
                 };
                 self.handle_subscribe(proposer, from, reply_to, subscription, context);
@@ -240,30 +242,48 @@ impl Replicator {
         }
     }
 
-    /// Records that a message arrived from a peer, and wakes the group. A periodic request for
-    /// writes (subscription) that reports the same version vector as this group's does not wake it.
+    /// Records that a message arrived from a peer, and wakes the group unless the message is a subscription
+    /// with this group's own version vector. Returns whether it is such a subscription, and lasts.
     fn record_arrival(
         &mut self,
         proposer: &mut Proposer<'_>,
-        from: ReplicationEndpoint,
+        (from, reply_to): (ReplicationEndpoint, NodeId),
         body: &ReplicationMessage,
-        now: Now,
-    ) {
-        self.receiver.record_arrival(from, now);
+        context: &ReplicationContext<'_>,
+    ) -> bool {
+        let mut is_idle = false;
         if let ReplicationMessage::Subscribe {
             incarnation,
             received,
+            known,
+            rewind,
             ..
         } = body
-            && proposer.group().disk_lost
+            && let Some(own) = proposer.shard().map(Shard::meta)
         {
-            self.rebuild.record_target(*incarnation, received);
+            if proposer.group().disk_lost {
+                self.rebuild.record_target(*incarnation, received);
+            }
+
+            // A peer's new leader must not wait for this group's next subscription.
+            let is_new = *rewind || !self.sender.has_subscriber(from, reply_to);
+            if is_new {
+                self.receiver.record_responder(from, reply_to, context.now);
+            }
+            if is_new || known.get(&own.incarnation) != Some(&own.received) {
+                self.receiver.repeat_report(from);
+            }
+            is_idle = *received == own.received;
         }
-        let own = proposer.shard().map(|shard| &shard.meta().received);
-        if !matches!(body, ReplicationMessage::Subscribe { received, .. } if Some(received) == own)
-        {
+
+        let is_lasting = is_idle
+            && from.keyspace == proposer.id().keyspace
+            && context.catalog.level >= FeatureLevel::PULSES;
+        self.receiver.record_arrival(from, is_lasting, context.now);
+        if !is_idle {
             proposer.wake();
         }
+        is_lasting
     }
 
     /// Handles a subscription: a peer's request for the writes beyond its version vector. It may
@@ -460,14 +480,14 @@ impl Replicator {
     }
 
     /// Returns whether the other zones have all of this group's writes, and this group needs
-    /// nothing from them.
-    pub(crate) fn is_quiescent(&self) -> bool {
-        let receiver = &self.receiver;
-        receiver.is_idle
-            && !receiver.has_pending_ack()
-            && !self.sender.has_new_effects
-            && self.open_view_count() == 0
-            && !self.has_garbage_backlog()
+    /// nothing from them. A follower can only have views left.
+    pub(crate) fn is_idle(&self, is_leader: bool) -> bool {
+        let is_exchanging = !self.receiver.is_idle
+            || self.receiver.has_pending_ack()
+            || self.sender.has_new_effects
+            || self.is_in_anti_entropy()
+            || self.has_garbage_backlog();
+        !(is_leader && is_exchanging) && self.open_view_count() == 0
     }
 
     /// Returns the connected zones that may be behind, each with the position of its anti-entropy round

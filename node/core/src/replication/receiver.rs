@@ -11,10 +11,12 @@ use super::peer_vectors::PeerVectors;
 use super::region_gateway::gateway_for;
 use crate::api::peer_message::ReplicationMessage;
 use crate::api::write::Effect;
+use crate::catalog::GroupRecord;
+use crate::catalog::feature_level::FeatureLevel;
 use crate::catalog::replication_peers::{find_peer, source_groups};
 use crate::consensus::{Group, Proposer};
 use crate::ids::{GroupId, NodeId, ReplicationEndpoint};
-use crate::limits::REPLICATION_INTERVAL_MS;
+use crate::limits::{REPLICATION_INTERVAL_MS, REST_MS_MAX};
 use crate::time::Now;
 
 /// If no writes of an incarnation arrive for this long although another zone holds more of them,
@@ -32,8 +34,7 @@ const GATEWAY_BYPASS_MS: u64 = 10_000;
 const NODE_TIMEOUT_MS: u64 = 1_000;
 
 /// The interval between identical subscriptions (requests for a peer's writes) while neither group
-/// has writes for the other. Senders drop a subscriber after 3 s without a subscription, and one
-/// subscription may be lost.
+/// has writes for the other. A resting group sends one at each of its ticks.
 const IDLE_INTERVAL_MS: u64 = 800;
 
 /// A peer that has sent nothing for this long counts as unreachable. During a mode change, the new
@@ -66,7 +67,8 @@ pub(super) struct EffectReceiver {
     /// been received here, and the time since which it has not advanced.
     stalled: BTreeMap<Incarnation, (u64, Now)>,
     needs_rewind: bool,
-    /// Whether every peer has the same version vector as this group, and has been notified of that.
+    /// Whether every peer has the same version vector as this group, and has been notified of that. Peers
+    /// that are down count only if they are known to lack writes.
     pub(super) is_idle: bool,
 }
 
@@ -80,6 +82,8 @@ struct SourcePeerState {
     responded_at: Now,
     /// The time at which the last message of any kind arrived from the peer, including requests.
     arrived_at: Option<Now>,
+    /// The time until which the peer counts as reachable without a message, because it may rest.
+    may_rest_until_ns: u64,
     sent_at: Option<Now>,
     unacknowledged: usize,
     /// The number of other groups' writes that this group had received when it last sent its
@@ -153,15 +157,29 @@ impl EffectReceiver {
         source.responded_at = now;
     }
 
-    /// Records that a message arrived from a peer.
-    pub(super) fn record_arrival(&mut self, side: ReplicationEndpoint, now: Now) {
-        self.sources.entry(side).or_default().arrived_at = Some(now);
+    /// Records that a message arrived from a peer. After a lasting subscription, the peer may rest.
+    pub(super) fn record_arrival(&mut self, side: ReplicationEndpoint, is_lasting: bool, now: Now) {
+        let source = self.sources.entry(side).or_default();
+        source.arrived_at = Some(now);
+        source.may_rest_until_ns = if is_lasting {
+            now.after_ms(REST_MS_MAX + REACHABLE_MS)
+        } else {
+            0
+        };
     }
 
-    /// Returns whether a message has arrived from a peer recently.
+    /// Returns whether a message has arrived from a peer recently, or none is expected.
     pub(super) fn is_reachable(&self, side: ReplicationEndpoint, now: Now) -> bool {
-        let arrived_at = self.sources.get(&side).and_then(|source| source.arrived_at);
-        arrived_at.is_some_and(|at| now.mono_ns < at.after_ms(REACHABLE_MS))
+        self.sources.get(&side).is_some_and(|source| {
+            let until_ns = source.arrived_at.map_or(0, |at| at.after_ms(REACHABLE_MS));
+            now.mono_ns < until_ns.max(source.may_rest_until_ns)
+        })
+    }
+
+    /// Makes the next ticks subscribe to a peer as if this group's version vector were new.
+    pub(super) fn repeat_report(&mut self, side: ReplicationEndpoint) {
+        self.sources.entry(side).or_default().last_report.1 = 0;
+        self.is_idle = false;
     }
 
     pub(super) fn has_pending_ack(&self) -> bool {
@@ -306,17 +324,15 @@ impl EffectReceiver {
         let now = context.now;
         let interval = context.config.timing.exchange_interval_ms;
         let fingerprint = vectors_fingerprint(proposer.group(), known);
-        let sides: Vec<(ReplicationEndpoint, bool)> = source_groups(context.catalog, proposer.id())
-            .map(|group| {
-                (
-                    group.id.into(),
-                    is_in_sync_with(proposer.group(), known, group.incarnation),
-                )
-            })
-            .collect();
         let (mut due, mut all_idle) = (Vec::new(), true);
-        for (side, is_in_sync) in sides {
+        for peer in source_groups(context.catalog, proposer.id()) {
+            let (side, is_down) = (peer.id.into(), context.is_down(peer));
+            let is_in_sync = is_in_sync_with(proposer.group(), known, peer.incarnation)
+                || (is_down && may_ignore_while_down(proposer.group(), known, peer, context));
             let source = self.sources.entry(side).or_default();
+            if is_down {
+                source.may_rest_until_ns = 0;
+            }
             let waited = |ms| {
                 source
                     .sent_at
@@ -334,6 +350,9 @@ impl EffectReceiver {
             }
         }
         self.is_idle = all_idle;
+        for source in self.sources.values_mut().filter(|_| !all_idle) {
+            source.may_rest_until_ns = source.may_rest_until_ns.min(now.after_ms(REACHABLE_MS));
+        }
         self.subscribe_to(proposer, known, &due, context);
     }
 
@@ -540,6 +559,26 @@ fn is_in_sync_with(group: &Group, known: &PeerVectors, incarnation: Incarnation)
     let theirs = known.get(incarnation);
     let own = group.shard().map(|shard| &shard.meta().received);
     theirs.is_some() && theirs == own
+}
+
+/// Returns whether this group may rest although it cannot compare vectors with `peer`. Writes that the peer
+/// is known to lack keep it awake, so that they arrive without delay. So does a bound on the lag.
+fn may_ignore_while_down(
+    group: &Group,
+    known: &PeerVectors,
+    peer: &GroupRecord,
+    context: &ReplicationContext<'_>,
+) -> bool {
+    let own = group.shard().map(|shard| &shard.meta().received);
+    let keyspace = context.catalog.keyspaces.get(&group.id.keyspace);
+    let has_all = match (known.get(peer.incarnation), own) {
+        (Some(theirs), Some(own)) => theirs.includes(own),
+        (None, Some(own)) => {
+            own.is_empty() || keyspace.is_some_and(|found| found.policy.max_lag_ms.is_none())
+        }
+        (_, None) => false,
+    };
+    has_all && context.catalog.level >= FeatureLevel::PULSES
 }
 
 /// Returns a fingerprint of all version vectors that this group reports when it subscribes to a

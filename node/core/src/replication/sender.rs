@@ -32,7 +32,8 @@ use crate::shard::replication::outbox;
 use crate::time::Now;
 
 /// A subscriber that has not renewed its subscription for this long is dropped. Its leader has
-/// failed or is partitioned, and the group will subscribe again.
+/// failed or is partitioned, and the group will subscribe again. For a lasting subscription, this time
+/// begins with the next write.
 const SUBSCRIBER_IDLE_MS: u64 = 3_000;
 
 /// Replicated writes that are in flight without an acknowledgement for this long are sent again.
@@ -90,7 +91,7 @@ struct Subscriber {
     freed_bytes: usize,
     relay: Vec<Incarnation>,
     omit_own: bool,
-    subscribed_at: Now,
+    live_until_ns: u64,
     progress_at: Now,
     needs_anti_entropy_sent_at: Option<Now>,
 }
@@ -109,6 +110,8 @@ pub(super) struct Subscription {
     pub(super) omit_own: bool,
     pub(super) rewind: bool,
     pub(super) incarnation: Incarnation,
+    /// Whether the subscriber has exactly this group's writes, and may rest without a renewal.
+    pub(super) is_lasting: bool,
     /// The keys that the subscriber stores.
     pub(super) filter: KeyFilter,
 }
@@ -127,7 +130,7 @@ impl Subscriber {
             freed_bytes: 0,
             relay: Vec::new(),
             omit_own: false,
-            subscribed_at: now,
+            live_until_ns: 0,
             progress_at: now,
             needs_anti_entropy_sent_at: None,
         }
@@ -187,11 +190,8 @@ impl Subscriber {
         }
     }
 
-    fn is_live(&self, now: Now) -> bool {
-        now < Now {
-            mono_ns: self.subscribed_at.after_ms(SUBSCRIBER_IDLE_MS),
-            ..now
-        }
+    const fn is_live(&self, now: Now) -> bool {
+        now.mono_ns < self.live_until_ns
     }
 }
 
@@ -221,6 +221,13 @@ impl EffectSender {
         lagging.map(|(side, _)| *side)
     }
 
+    /// Returns whether `node` has subscribed for the peer `side`.
+    pub(super) fn has_subscriber(&self, side: ReplicationEndpoint, node: NodeId) -> bool {
+        self.subscribers
+            .get(&side)
+            .is_some_and(|subscriber| subscriber.node == node)
+    }
+
     /// Handles a `Subscribe` message from another zone. Besides starting or renewing the
     /// subscription, it may acknowledge writes or ask for the unacknowledged ones to be sent again.
     pub(super) fn handle_subscription(
@@ -244,7 +251,11 @@ impl EffectSender {
             subscriber.acked.clone_from(&subscription.received);
             subscriber.node = node;
         }
-        subscriber.subscribed_at = now;
+        subscriber.live_until_ns = if subscription.is_lasting {
+            u64::MAX
+        } else {
+            now.after_ms(SUBSCRIBER_IDLE_MS)
+        };
         subscriber.relay = subscription.relay;
         subscriber.omit_own = subscription.omit_own;
         subscriber.acknowledge(&subscription.received, now);
@@ -278,6 +289,11 @@ impl EffectSender {
         receiver: &mut EffectReceiver,
         context: &mut ReplicationContext<'_>,
     ) {
+        let renewal_ns = context.now.after_ms(SUBSCRIBER_IDLE_MS);
+        for subscriber in self.subscribers.values_mut() {
+            subscriber.live_until_ns = subscriber.live_until_ns.min(renewal_ns);
+        }
+
         let sides: Vec<ReplicationEndpoint> = self.subscribers.keys().copied().collect();
         for side in sides {
             self.send_to(proposer, receiver, side, 0, context);
@@ -433,6 +449,9 @@ impl EffectSender {
         }
         let last = after.saturating_add(effects.len().saturating_as::<u64>());
         subscriber.cursors.insert(incarnation, last);
+        if subscriber.in_flight.is_empty() {
+            subscriber.progress_at = context.now;
+        }
         subscriber.in_flight.push_back(InFlightBatch {
             incarnation,
             last,

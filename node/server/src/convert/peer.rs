@@ -11,6 +11,7 @@ use meridian_core::api::packed_records::PackedRecords;
 use meridian_core::api::peer_message::{
     AdmissionMessage, BootstrapState, PeerMessage, RaftSnapshotMessage,
 };
+use meridian_core::api::pulse::Pulse;
 use meridian_core::api::request::Response;
 use meridian_core::api::transaction::ActionResult;
 use meridian_core::ids::{KeyspaceId, NodeId, ReplicationEndpoint, RequestId, ShardId};
@@ -69,6 +70,12 @@ pub(crate) fn to_wire(message: PeerMessage) -> pb::PeerMessage {
             group: Some(group_to_wire(group)),
             message: pack(&*message),
         }),
+        PeerMessage::Pulse(pulse) => Wire::Pulse(pb::Pulse {
+            boot: pulse.boot,
+            core_index: pulse.core_index,
+            core_count: pulse.core_count,
+            shard: u32::from(pulse.shard.0),
+        }),
         PeerMessage::Admission(admission) => Wire::Admission(pb::Admission {
             body: Some(admission_to_wire(admission)),
         }),
@@ -109,6 +116,7 @@ pub(crate) fn shrink_response(
         | Wire::Exchange(_)
         | Wire::Image(_)
         | Wire::FastPath(_)
+        | Wire::Pulse(_)
         | Wire::Admission(_) => {
             return None;
         }
@@ -174,6 +182,12 @@ pub(crate) fn from_wire(message: pb::PeerMessage) -> Result<PeerMessage, WireErr
             group: group_from_wire(wire.group)?,
             message: Box::new(unpack("message", &wire.message)?),
         },
+        Wire::Pulse(pulse) => PeerMessage::Pulse(Pulse {
+            boot: pulse.boot,
+            core_index: pulse.core_index,
+            core_count: pulse.core_count,
+            shard: ShardId(u16_from_wire("shard", pulse.shard)?),
+        }),
         Wire::Admission(admission) => PeerMessage::Admission(admission_from_wire(
             require_variant("admission", admission.body)?,
         )?),

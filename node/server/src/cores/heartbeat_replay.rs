@@ -1,4 +1,4 @@
-//! Repeats a core's last Raft heartbeats while it computes one long turn, such as a write of 30,000 members.
+//! Repeats a core's last Raft heartbeats and pulses while it computes one long turn, such as a write of 30,000 members.
 //!
 //! The core cannot send any meanwhile, so all groups that it leads would hold elections, and those that it
 //! follows could lose their quorum. A repeat is safe, because links may duplicate and delay any message.
@@ -13,7 +13,7 @@ use std::sync::{Arc, Weak};
 use std::time::Instant;
 
 use meridian_core::api::peer_message::PeerMessage;
-use meridian_core::ids::{GroupId, NodeId};
+use meridian_core::ids::{GroupId, NodeId, ShardId};
 use parking_lot::Mutex;
 use raft::eraftpb::MessageType;
 
@@ -24,22 +24,34 @@ use crate::limits::{
 use crate::links::Links;
 
 /// Each message with its age in the core's ticks, which do not pass during a long turn.
-type SentHeartbeats = BTreeMap<(NodeId, GroupId), (u32, PeerMessage)>;
+type SentHeartbeats = BTreeMap<(NodeId, Recipient), (u32, PeerMessage)>;
 
-/// The last heartbeat, or response to one, that a core has sent to each node in each group.
+/// The part of a node that a heartbeat or a pulse is for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Recipient {
+    Group(GroupId),
+    CoreOf(ShardId),
+}
+
+/// The last heartbeat, or response to one, that a core has sent to each node in each group, and its last pulses.
 #[derive(Debug, Default)]
 pub(super) struct LastHeartbeats(Mutex<SentHeartbeats>);
 
 impl LastHeartbeats {
     pub(super) fn record(&self, node: NodeId, sent: &PeerMessage) {
-        if let PeerMessage::Raft { group, message } = sent
+        let recipient = if let PeerMessage::Pulse(pulse) = sent {
+            Recipient::CoreOf(pulse.shard)
+        } else if let PeerMessage::Raft { group, message } = sent
             && matches!(
                 message.get_msg_type(),
                 MessageType::MsgHeartbeat | MessageType::MsgHeartbeatResponse
             )
         {
-            self.0.lock().insert((node, *group), (0, sent.clone()));
-        }
+            Recipient::Group(*group)
+        } else {
+            return;
+        };
+        self.0.lock().insert((node, recipient), (0, sent.clone()));
     }
 
     /// Counts one of the core's ticks, and forgets the groups in which it has stopped sending.
@@ -168,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_heartbeats_of_recent_ticks_are_repeated() {
+    fn only_the_heartbeats_and_pulses_of_recent_ticks_are_repeated() {
         let heartbeats = LastHeartbeats::default();
         for (node, kind) in [(1, MessageType::MsgHeartbeat), (2, MessageType::MsgAppend)] {
             let mut message = Box::new(raft::eraftpb::Message::default());
@@ -176,7 +188,14 @@ mod tests {
             let group = GroupId::CONTROL;
             heartbeats.record(NodeId(node), &PeerMessage::Raft { group, message });
         }
-        assert!(heartbeats.by_node().into_keys().eq([NodeId(1)]));
+        let pulse = meridian_core::api::pulse::Pulse {
+            boot: 1,
+            core_index: 0,
+            core_count: 1,
+            shard: ShardId(0),
+        };
+        heartbeats.record(NodeId(3), &PeerMessage::Pulse(pulse));
+        assert!(heartbeats.by_node().into_keys().eq([NodeId(1), NodeId(3)]));
 
         (0..HEARTBEAT_REPLAY_AGE_TICKS).for_each(|_| heartbeats.tick());
         assert!(heartbeats.by_node().is_empty());

@@ -108,6 +108,10 @@ pub struct GroupStatus {
     /// lags. Never sent to another node.
     #[serde(skip)]
     pub witness_log: Option<WitnessLogUsage>,
+    /// The time for which this replica has rested without a disturbance, or `None` if it is awake. Never
+    /// sent to another node.
+    #[serde(skip)]
+    pub rested_ms: Option<u64>,
     /// The catch-ups and the cleanup. Never sent to another node.
     #[serde(skip)]
     pub backlogs: GroupBacklogs,

@@ -97,6 +97,14 @@ impl PendingReads {
         !self.waiting.is_empty()
     }
 
+    /// Whether no read waits. A poll without reads may stay open until a later tick.
+    pub(super) fn is_empty(&self) -> bool {
+        self.arrived.is_empty()
+            && self.waiting.is_empty()
+            && self.fallbacks.is_empty()
+            && self.polls.values().all(|poll| poll.reads.is_empty())
+    }
+
     /// Passes `reads` to the leader's read index.
     pub(super) fn fall_back(&mut self, reads: impl IntoIterator<Item = LocalRead>) {
         self.fallbacks

@@ -46,6 +46,10 @@ impl HeldLease {
         self.wanted_until_ns = now.after_ms(IDLE_MS);
     }
 
+    pub(super) const fn is_wanted(&self, now: Now) -> bool {
+        now.mono_ns < self.wanted_until_ns
+    }
+
     pub(super) fn is_renewal_due(&self, now: Now) -> bool {
         (self.renewal_due_ns..self.wanted_until_ns).contains(&now.mono_ns)
     }
@@ -109,6 +113,11 @@ impl LeasePromises {
     /// count toward any commit.
     pub(super) const fn has_unknown_holders(&self) -> bool {
         self.has_unknown_holders
+    }
+
+    /// Whether no promise or penalty has yet to end.
+    pub(super) fn is_empty(&self) -> bool {
+        self.until_ns.is_empty() && self.penalties.is_empty() && !self.has_unknown_holders
     }
 
     pub(super) fn holders(&self) -> impl Iterator<Item = ReplicaId> {

@@ -71,6 +71,10 @@ impl RoundTrips {
         self.active_until_ns = now.after_ms(ACTIVE_MS);
     }
 
+    pub(super) const fn is_active(&self, now: Now) -> bool {
+        now.mono_ns < self.active_until_ns
+    }
+
     pub(super) fn is_measurement_due(&self, now: Now) -> bool {
         (self.measurement_due_ns..self.active_until_ns).contains(&now.mono_ns)
     }

@@ -98,6 +98,16 @@ impl FastPathState {
         self.round_trips.record_log_end(now, last_index);
     }
 
+    /// Whether no read, lease, forwarded write or report depends on the next tick.
+    pub(in crate::consensus) fn is_idle(&self, view: RaftView<'_>, now: Now) -> bool {
+        self.reads.is_empty()
+            && self.promises.is_empty()
+            && self.in_term.forwarded.is_empty()
+            && (self.read_leases == ReadLeases::Off || !self.lease.is_wanted(now))
+            && !self.round_trips.is_active(now)
+            && !self.has_unannounced_entries(view)
+    }
+
     /// Whether this replica is a voter with a complete state, and knows of no membership change in
     /// progress.
     pub(super) fn is_stable(&self, view: RaftView<'_>) -> bool {

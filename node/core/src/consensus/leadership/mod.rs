@@ -13,4 +13,5 @@ pub(super) mod peer_activity;
 pub(super) mod raft_clock;
 mod rebalance;
 pub(super) mod role;
+pub(super) mod suspension;
 pub(super) mod transfer;

@@ -26,6 +26,11 @@ impl PeerActivity {
         self.ticks_since_message.insert(from, 0);
     }
 
+    /// Records that the last sign of life of a replica is `ticks` old.
+    pub(super) fn set_age(&mut self, replica: ReplicaId, ticks: usize) {
+        self.ticks_since_message.insert(replica, ticks);
+    }
+
     /// Adds one tick to the time since each replica's last message.
     pub(in crate::consensus) fn tick(&mut self) {
         for ticks in self.ticks_since_message.values_mut() {

@@ -58,6 +58,11 @@ impl RaftClock {
         self.election_ticks.saturating_mul(self.stretch)
     }
 
+    /// Converts a number of the core's ticks into Raft's.
+    pub(super) const fn to_raft_ticks(&self, core_ticks: usize) -> usize {
+        core_ticks / self.stretch
+    }
+
     /// Counts one of the core's ticks. `round_trip_ms` is the longest round trip to the other replicas.
     pub(in crate::consensus) fn tick(&mut self, round_trip_ms: u64) -> RaftTick {
         if let Some(election_ms) = self.election_ms {

@@ -43,6 +43,16 @@ impl Rebalance {
         };
     }
 
+    /// Counts the ticks of a rest toward the next read of the assignment.
+    pub(in crate::consensus) const fn skip_ticks(&mut self, ticks: usize) {
+        self.lookup_ticks = self.lookup_ticks.saturating_sub(ticks);
+    }
+
+    /// Whether the assigned replica is fit, so that every tick counts.
+    pub(super) const fn is_waiting(&self) -> bool {
+        self.stable_ticks > 0
+    }
+
     /// Returns the replica that should take over now.
     pub(super) fn target(&self) -> Option<ReplicaId> {
         self.assigned.filter(|_| self.stable_ticks >= STABLE_TICKS)

@@ -32,7 +32,7 @@ pub(in crate::consensus) struct LeaderTransfer {
     retry_ticks: usize,
     /// Whether this replica is being removed from the voters.
     pub(in crate::consensus) is_leaving: bool,
-    rebalance: Rebalance,
+    pub(in crate::consensus) rebalance: Rebalance,
 }
 
 impl Group {
@@ -84,6 +84,14 @@ impl Group {
                 && !self.is_sending_snapshot()
         });
         self.transfer.rebalance = rebalance;
+    }
+
+    /// Whether this leader is transferring leadership, or counts ticks until it does.
+    pub(in crate::consensus) fn plans_transfer(&self) -> bool {
+        self.is_transferring_leadership()
+            || self.transfer.retry_ticks > 0
+            || self.transfer.rebalance.is_waiting()
+            || self.transfer_target().is_some()
     }
 
     /// Whether Raft has a leadership transfer in progress.

@@ -98,6 +98,10 @@ impl ChunkReads {
             });
         }
     }
+
+    pub(in crate::consensus) fn has_reads(&self) -> bool {
+        !self.reads.is_empty()
+    }
 }
 
 /// Reads an entry that must be stored.

@@ -143,6 +143,13 @@ impl Group {
         }
     }
 
+    /// Whether this leader is outside of the home zone, and a voter there is ready to take over.
+    pub(in crate::consensus) fn plans_zone_move(&self) -> bool {
+        let home = self.multi_zone.as_ref().and_then(|state| state.home);
+        let is_successor = |voter| self.zone_of(voter) == home && self.is_ready_to_lead(voter);
+        home.is_some() && self.zone_of(self.replica) != home && self.voters().any(is_successor)
+    }
+
     /// Transfers leadership if another zone is preferred and has a voter that is ready to lead.
     /// Called on each tick.
     pub(crate) fn transfer_to_preferred_zone(&mut self) {

@@ -42,8 +42,8 @@ impl MoveBackoff {
         (self.doublings, self.ticks) = (DOUBLINGS_MAX.min(self.doublings + 1), 0);
     }
 
-    fn tick(&mut self) {
-        self.ticks += 1;
+    fn tick(&mut self, ticks: usize) {
+        self.ticks = self.ticks.saturating_add(ticks);
         if self.ticks >= BACKOFF_DECAY_TICKS {
             (self.doublings, self.ticks) = (self.doublings.saturating_sub(1), 0);
         }
@@ -77,10 +77,10 @@ impl WriteLoadByZone {
         };
     }
 
-    pub(in crate::consensus) fn tick(&mut self) {
-        self.backoff.tick();
-        self.tenure_ticks = self.tenure_ticks.saturating_add(1);
-        self.ticks_since_decay = self.ticks_since_decay.saturating_add(1);
+    pub(in crate::consensus) fn tick(&mut self, ticks: usize) {
+        self.backoff.tick(ticks);
+        self.tenure_ticks = self.tenure_ticks.saturating_add(ticks);
+        self.ticks_since_decay = self.ticks_since_decay.saturating_add(ticks);
     }
 
     pub(super) fn record_write(&mut self, zone: ZoneId, path: RequestPath) {
@@ -195,7 +195,7 @@ mod tests {
         load.backoff.record_move();
         assert!(!is_preferred_after(&mut load, 3) && is_preferred_after(&mut load, 4));
 
-        (0..BACKOFF_DECAY_TICKS).for_each(|_| load.tick());
+        (0..BACKOFF_DECAY_TICKS).for_each(|_| load.tick(1));
         assert!(!is_preferred_after(&mut load, 1) && is_preferred_after(&mut load, 2));
     }
 
@@ -216,7 +216,7 @@ mod tests {
         load.ticks_since_decay = DECAY_TIMEOUTS * TICKS - 1;
         load.decay(TICKS);
         assert_eq!(load.writes[&B], 64);
-        load.tick();
+        load.tick(1);
         load.decay(TICKS);
         assert_eq!(load.writes[&B], 32);
     }

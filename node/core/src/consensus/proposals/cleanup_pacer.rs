@@ -44,6 +44,11 @@ impl CleanupPacer {
         self.backlog.is_some()
     }
 
+    /// Returns the time of the next regular round.
+    pub(crate) const fn due_ns(&self) -> u64 {
+        self.due_ns
+    }
+
     /// Starts a round and returns its credit, if one is due.
     pub(crate) fn begin_round(&mut self, group: &Group, now: Now) -> Option<CleanupCredit> {
         let applied = group.machine.applied();

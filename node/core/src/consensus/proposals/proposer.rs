@@ -125,8 +125,8 @@ impl Proposer<'_> {
         self.group.confirm_members(target)
     }
 
-    /// Stops this idle group from skipping ticks, so that the next tick visits it.
-    pub(crate) fn wake(&mut self) {
+    /// Makes the next tick visit this group, even if it appears idle.
+    pub(crate) const fn wake(&mut self) {
         self.group.wake();
     }
 

@@ -64,6 +64,10 @@ pub(crate) struct SnapshotDownload {
 }
 
 impl SnapshotDownload {
+    pub(in crate::consensus) const fn is_running(&self) -> bool {
+        self.receiver.is_some()
+    }
+
     /// Resumes the installation of a snapshot whose pages were all stored before a restart.
     pub(crate) fn load(group: GroupId, read: &dyn Read) -> Result<Self, Error> {
         let staged = StagedPages::load(group, read)?;

@@ -53,6 +53,11 @@ impl StoreDamageState {
         self.stall_ticks > 0
     }
 
+    /// Whether no timer is running and no read waits.
+    pub(in crate::consensus) const fn is_idle(&self) -> bool {
+        self.stall_ticks + self.transfer_ticks + self.pause_ticks == 0 && self.reads.is_empty()
+    }
+
     pub(in crate::consensus) const fn end_stall(&mut self) {
         self.stall_ticks = 0;
     }

@@ -19,6 +19,7 @@ use crate::catalog::feature_level::VersionAnnouncement;
 use crate::config::{ClusterSeed, ConfigurableLimits, InjectedBugs, TimingConfig};
 use crate::ids::{KeyspaceId, ShardId};
 use crate::store::write_workspace::WriteWorkspace;
+use crate::time::Now;
 
 const GROUP: GroupId = GroupId {
     keyspace: KeyspaceId(1),

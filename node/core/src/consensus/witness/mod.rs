@@ -75,6 +75,12 @@ impl Group {
         }
     }
 
+    /// Whether this leader still sends entries to the witness, although both data zones respond.
+    pub(super) fn plans_to_park_witness(&self) -> bool {
+        self.witness.lag.is_lagging()
+            && data_zones::data_voters(self.view()).all(|voter| self.is_responsive(voter))
+    }
+
     fn tick_witness_feed(&mut self) {
         let election_ticks = self.election_ticks;
         let is_heard = |voter| {

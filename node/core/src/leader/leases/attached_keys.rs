@@ -33,7 +33,9 @@ impl LeaseTable {
             return Vec::new();
         }
         self.check_due_ns = node.now.after_ms(CHECK_INTERVAL_MS);
-        let attached = node.leases_with_attached_keys(group.id, self.last_checked.take().as_ref());
+        let after = self.last_checked.take();
+        let attached = node.leases_with_attached_keys(group.id, after.as_ref());
+        self.has_attached_keys = after.is_some() || !attached.is_empty();
         if attached.len() >= LEASES_CHECKED_MAX {
             self.last_checked = attached.last().cloned();
         }

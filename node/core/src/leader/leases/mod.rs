@@ -100,6 +100,8 @@ pub(crate) struct LeaseTable {
     /// The last lease that was checked for expiry with the shard that stores it, if the next batch
     /// of checks must continue after that lease.
     pub(super) last_checked: Option<LeaseRef>,
+    /// Whether the last check has found a key that is attached to a lease.
+    has_attached_keys: bool,
     /// The schedule of the scans for expired versions.
     pub(super) expiry: CleanupPacer,
     /// The versions that this leader may expire without cluster time, once it has had to.

@@ -28,6 +28,10 @@ pub(crate) struct FinalDeadlines {
 }
 
 impl FinalDeadlines {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.due_ns.is_empty()
+    }
+
     /// Returns the report for the leader of `group` once there is one, and discards the deadlines.
     pub(crate) fn take_report(
         &mut self,

@@ -89,6 +89,27 @@ impl LeaseTable {
         }
     }
 
+    /// Returns the time at which the next version may expire, or attached keys must be checked.
+    pub(crate) fn next_due_ns(&self, proposer: &mut Proposer<'_>, node: &NodeContext) -> u64 {
+        let shard = proposer.shard_mut();
+        let first_ms = shard.map(|shard| shard.no_expiry_until_ms(&*node.engine));
+        let expiry_ns = match first_ms.and_then(|first_ms| node.ok_or_report(first_ms)) {
+            _ if node.config.injected_bugs.rest.past_expiry.is_on() => u64::MAX,
+            Some(u64::MAX) => u64::MAX,
+            Some(ms) if node.clock_state.is_certain() => node
+                .now
+                .after_ms(ms.saturating_sub(node.now.wall_ms).saturating_add(1)),
+            Some(_) | None => 0,
+        };
+
+        let check_ns = if self.has_attached_keys {
+            self.check_due_ns
+        } else {
+            u64::MAX
+        };
+        expiry_ns.max(self.expiry.due_ns()).min(check_ns)
+    }
+
     fn due_keys(
         &mut self,
         shard: &mut Shard,

@@ -48,9 +48,12 @@ impl Mirrors {
         node: &NodeContext,
         groups: &Groups,
     ) -> Vec<InternalCall> {
-        for ((keyspace, _), mirror) in &mut self.shards {
+        for key in &self.busy_shards {
+            let Some(mirror) = self.shards.get_mut(key) else {
+                continue;
+            };
             mirror.partner.expire(node.now);
-            if node.has_mirror_standbys(*keyspace) {
+            if node.has_mirror_standbys(key.0) {
                 let oldest = mirror.oldest_retained();
                 mirror
                     .gc_delay
@@ -70,15 +73,11 @@ impl Mirrors {
         node: &NodeContext,
         groups: &Groups,
     ) -> Vec<InternalCall> {
-        let in_flight = self
-            .shards
-            .values()
-            .filter(|mirror| mirror.is_fetching)
-            .count();
-        let waiting = self
-            .shards
-            .iter()
-            .filter(|(_, mirror)| mirror.may_fetch(node));
+        let in_flight = self.busy().filter(|(_, mirror)| mirror.is_fetching).count();
+        if in_flight >= MIRROR_FETCHES_MAX {
+            return Vec::new();
+        }
+        let waiting = self.busy().filter(|(_, mirror)| mirror.may_fetch(node));
         let mut waiting: Vec<_> = waiting
             .map(|(key, mirror)| (mirror.requested_ns, *key))
             .collect();

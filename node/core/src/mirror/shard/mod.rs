@@ -256,6 +256,7 @@ impl Mirrors {
         if !is_own || !node.has_mirror_of(keyspace) || self.loaded_at.is_none() {
             return Err(Error::NotAdmitted);
         }
+        self.busy_shards.insert((keyspace, shard));
         let mirror = self.shards.entry((keyspace, shard)).or_default();
         // A promotion needs the generation at which the mirror was frozen, even if a node that has not
         // learned of the promotion goes on to later ones.
@@ -322,10 +323,15 @@ impl Mirrors {
         work: &mut WriteWorkspace<'_>,
     ) -> Result<bool, Error> {
         let mut sync = false;
-        for ((keyspace, shard), mirror) in &mut self.shards {
-            if mirror.writing.is_some() {
+        let mut settled = Vec::new();
+        for key @ (keyspace, shard) in &self.busy_shards {
+            let Some(mirror) = self
+                .shards
+                .get_mut(key)
+                .filter(|mirror| mirror.writing.is_none())
+            else {
                 continue;
-            }
+            };
             let place = ShardPrefix {
                 keyspace: *keyspace,
                 shard: *shard,
@@ -346,16 +352,29 @@ impl Mirrors {
                 sync |= state.complete.last() != mirror.newest();
             }
             mirror.writing = written;
+            if mirror.is_idle() && mirror.first_copy.is_none() && mirror.pending_order().is_none() {
+                settled.push(*key);
+            }
+        }
+
+        for key in settled {
+            self.busy_shards.remove(&key);
         }
         Ok(sync)
+    }
+
+    /// Returns the shards that may have something to fetch or write.
+    fn busy(&self) -> impl Iterator<Item = (&(KeyspaceId, ShardId), &MirrorShard)> {
+        self.busy_shards
+            .iter()
+            .filter_map(|key| self.shards.get_key_value(key))
     }
 
     /// Returns whether a shard waits for a load, which the next turn polls.
     pub(crate) fn is_loading(&self) -> bool {
         let mut copies = self
-            .shards
-            .values()
-            .filter_map(|mirror| mirror.first_copy.as_ref());
+            .busy()
+            .filter_map(|(_, mirror)| mirror.first_copy.as_ref());
         copies.any(FirstCopy::is_busy)
     }
 
@@ -367,8 +386,10 @@ impl Mirrors {
         groups: &Groups,
     ) -> Vec<InternalCall> {
         let mut has_written = false;
-        for mirror in self.shards.values_mut() {
-            if let Some(state) = mirror.writing.take() {
+        for key in &self.busy_shards {
+            if let Some(mirror) = self.shards.get_mut(key)
+                && let Some(state) = mirror.writing.take()
+            {
                 if state.complete.last() != mirror.newest() {
                     mirror.partner.completed_at = Some(node.now);
                 }

@@ -8,21 +8,20 @@ use crate::leader::lag_throttle::lag_bound;
 use crate::leader::zone_progress::ZoneReplicationProgress;
 
 impl Core {
-    pub(super) fn tick_backpressure(&mut self) {
-        let bounded = self.node.catalog.keyspaces.values();
-        let bounded = bounded.filter(|keyspace| keyspace.policy.max_lag_ms.is_some());
-        for record in bounded.flat_map(|keyspace| &keyspace.groups) {
-            if let Some(replica) = self.groups.get_mut(&record.id) {
+    pub(super) fn tick_backpressure(&mut self, awake: &[GroupId]) {
+        for id in awake {
+            let Some(replica) = self.groups.get_mut(id) else {
+                continue;
+            };
+            let keyspace = self.node.catalog.keyspaces.get(&id.keyspace);
+            if keyspace.is_some_and(|keyspace| keyspace.policy.max_lag_ms.is_some()) {
                 let progress =
                     ZoneReplicationProgress::new(&self.node, &replica.group, &replica.replication);
                 replica.leader_state.backpressure.sample_lag(&progress);
             }
-        }
-        let groups = self.groups.values();
-        let throttled = groups.filter(|replica| !replica.leader_state.backpressure.is_idle());
-        let throttled: Vec<GroupId> = throttled.map(|replica| replica.group.id).collect();
-        for id in throttled {
-            self.release_throttled_writes(id);
+            if !replica.leader_state.backpressure.is_idle() {
+                self.release_throttled_writes(*id);
+            }
         }
     }
 

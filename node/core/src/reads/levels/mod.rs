@@ -170,23 +170,22 @@ impl Core {
     /// Runs the periodic work of the read levels: measures the replicas' staleness, retries or
     /// times out multi-zone reads, serves waiting reads and throttles writes by replication lag.
     pub(crate) fn tick_read_levels(&mut self, awake: &[GroupId]) {
-        for replica in self.groups.values_mut() {
-            replica.waiting_reads.remove_finished(&self.tracker);
+        let waiting = self.groups.select(awake);
+        let waiting = waiting.filter(|replica| !replica.waiting_reads.is_empty());
+        let waiting: Vec<GroupId> = waiting.map(|replica| replica.group.id).collect();
+        for id in &waiting {
+            self.with_group(*id, |replica, _, tracker| {
+                replica.waiting_reads.remove_finished(tracker);
+            });
         }
+
         self.send_due_staleness_probes(awake);
         let calls = self.zone_reads.tick(&self.node, &mut self.tracker);
         self.send_all_internal(calls);
-        for group in self.groups_with_waiting_reads() {
-            self.serve_waiting_reads(group);
+        for id in waiting {
+            self.serve_waiting_reads(id);
         }
-        self.tick_backpressure();
-    }
-
-    /// Returns the groups whose local replica has waiting reads.
-    fn groups_with_waiting_reads(&self) -> Vec<GroupId> {
-        let groups = self.groups.values();
-        let waiting = groups.filter(|replica| !replica.waiting_reads.is_empty());
-        waiting.map(|replica| replica.group.id).collect()
+        self.tick_backpressure(awake);
     }
 
     /// Returns the metadata (serving node and staleness) to attach to the result of `read`. Only

@@ -27,11 +27,14 @@ const IDLE_PROBE_MS: u64 = 1_000;
 /// `bounded` read.
 const IDLE_PROBES_PER_S_MAX: u64 = 128;
 
-/// Returns the interval between a replica's staleness probes while no read is waiting, on a core
-/// with `groups` replicas.
-fn idle_probe_interval_ms(groups: usize) -> u64 {
+/// Replaces `IDLE_PROBES_PER_S_MAX` for resting replicas.
+const RESTING_PROBES_PER_S_MAX: u64 = 16;
+
+/// Returns the interval between a replica's staleness probes while no read is waiting, if `groups`
+/// replicas share a rate of `per_s_max`.
+fn idle_probe_interval_ms(groups: usize, per_s_max: u64) -> u64 {
     let groups = groups.saturating_as::<u64>();
-    IDLE_PROBE_MS.max(IDLE_PROBE_MS.saturating_mul(groups) / IDLE_PROBES_PER_S_MAX)
+    IDLE_PROBE_MS.max(IDLE_PROBE_MS.saturating_mul(groups) / per_s_max)
 }
 
 /// Minimum interval between two staleness probes to the same group's leader, in milliseconds,
@@ -51,25 +54,22 @@ impl Core {
     }
 
     /// Sends the staleness probes that are due: frequently for groups with waiting reads, and less
-    /// often for the other non-idle groups (`awake`), to prepare for future reads.
+    /// often for the others that this tick visits (`awake`), to prepare for future reads.
     pub(super) fn send_due_staleness_probes(&mut self, awake: &[GroupId]) {
-        for group in self.groups_with_waiting_reads() {
-            self.probe_staleness(group, PROBE_INTERVAL_MS_MIN);
-        }
-        let idle_ms = idle_probe_interval_ms(self.groups.len());
-        for group in awake {
-            let has_bounded_reads = self
-                .groups
-                .get(group)
-                .is_some_and(|replica| replica.staleness.has_bounded_readers);
-            self.probe_staleness(
-                *group,
-                if has_bounded_reads {
-                    IDLE_PROBE_MS
-                } else {
-                    idle_ms
-                },
-            );
+        for id in awake {
+            let Some(replica) = self.groups.get(id) else {
+                continue;
+            };
+            let after_ms = if !replica.waiting_reads.is_empty() {
+                PROBE_INTERVAL_MS_MIN
+            } else if replica.staleness.needs_frequent_probes(&replica.group) {
+                IDLE_PROBE_MS
+            } else if replica.rest.rested_ms(self.node.now).is_some() {
+                idle_probe_interval_ms(self.groups.len(), RESTING_PROBES_PER_S_MAX)
+            } else {
+                idle_probe_interval_ms(self.groups.len(), IDLE_PROBES_PER_S_MAX)
+            };
+            self.probe_staleness(*id, after_ms);
         }
     }
 }
@@ -81,9 +81,12 @@ mod tests {
     #[test]
     fn idle_probe_rate_per_core_is_capped() {
         assert_eq!(
-            (idle_probe_interval_ms(1), idle_probe_interval_ms(128)),
+            (
+                idle_probe_interval_ms(1, 128),
+                idle_probe_interval_ms(128, 128)
+            ),
             (1_000, 1_000)
         );
-        assert_eq!(idle_probe_interval_ms(1_280), 10_000);
+        assert_eq!(idle_probe_interval_ms(1_280, 128), 10_000);
     }
 }

@@ -241,15 +241,16 @@ impl ViewTable {
             overlay: BTreeMap::new(),
             read_by_backup: BTreeSet::new(),
         };
-        let replicas = groups.values_mut();
-        let replicas = replicas.filter(|replica| replica.group.id.keyspace == keyspace);
-        for replica in replicas {
+        for group_id in groups.ids_in(keyspace) {
+            let Some(replica) = groups.get_mut(&group_id) else {
+                continue;
+            };
             let group = &replica.group;
             let is_intact = !group.is_quarantined() && !group.disk_lost;
             if !group.has_applied_in_term() || !is_intact {
                 continue;
             }
-            let (group_id, term) = (group.id, group.term());
+            let term = group.term();
             let Some(shard) = group.shard() else { continue };
             let index = shard.meta().applied;
             view.groups.insert(group_id, (index, term));
@@ -277,7 +278,6 @@ impl ViewTable {
                 .leader_state
                 .view_barrier
                 .begin_hold(id, index, now.after_ms(hold_ms));
-            replica.group.wake();
         }
         self.pinned.insert(id, view);
         Mark::ViewPinned.reach();
@@ -338,10 +338,12 @@ impl ViewTable {
     /// every group.
     pub(crate) fn drop_view(&mut self, groups: &mut Groups, id: u64) {
         self.pinned.remove(&id);
-        for (group_id, replica) in &mut groups.all {
-            replica.leader_state.view_barrier.end_hold(id);
-            if replica.leader_state.view_barrier.has_releasable() {
-                groups.active.insert(*group_id);
+        for group_id in groups.schedule.unrested() {
+            if let Some(replica) = groups.all.get_mut(&group_id) {
+                replica.leader_state.view_barrier.end_hold(id);
+                if replica.leader_state.view_barrier.has_releasable() {
+                    groups.active.insert(group_id);
+                }
             }
         }
     }
