@@ -219,6 +219,18 @@ pub enum InjectedBug {
     PushesShareNames,
     /// All zones add their increments of a score to one total.
     ScoresShareTotals,
+    /// A follower's election timer omits the time since its leader's last pulse.
+    WakeResetsElectionTimer,
+    /// The pulses of a restarted node count for the groups of its earlier start.
+    PulseIgnoresBoot,
+    /// The pulses of a core that waits for its disk are repeated.
+    PulseDuringDiskStall,
+    /// A leader whose heartbeats are suspended serves linearizable reads without a read index.
+    PulseConfirmsRead,
+    /// A leader suspends its heartbeats although a running follower lacks entries.
+    RestWithFollowerBehind,
+    /// A leader rests beyond the next expiry.
+    RestPastExpiry,
     /// A leader rejects a retried write without checking whether it has applied it.
     RejectWithoutOpIdCheck,
     /// A former leader reports that no time is left on any lease.
@@ -340,6 +352,12 @@ impl InjectedBug {
             Self::HandoverDropsResults => &mut bugs.handover_drops_results,
             Self::PushesShareNames => &mut bugs.pushes_share_names,
             Self::ScoresShareTotals => &mut bugs.scores_share_totals,
+            Self::WakeResetsElectionTimer => &mut bugs.rest.wake_resets_election_timer,
+            Self::PulseIgnoresBoot => &mut bugs.rest.pulse_ignores_boot,
+            Self::PulseDuringDiskStall => &mut bugs.rest.pulse_during_disk_stall,
+            Self::PulseConfirmsRead => &mut bugs.rest.pulse_confirms_read,
+            Self::RestWithFollowerBehind => &mut bugs.rest.with_follower_behind,
+            Self::RestPastExpiry => &mut bugs.rest.past_expiry,
         };
         *bug = BugSwitch::ON;
         bugs

@@ -25,6 +25,7 @@ pub mod fault_script;
 pub mod forward_deliveries;
 pub mod hardware_clock;
 pub mod history;
+pub mod idle;
 pub mod injected_bugs;
 pub mod key_prefixes;
 pub mod keyspace_history;

@@ -44,6 +44,31 @@ pub struct ZoneTraffic {
     pub effect_bytes: usize,
 }
 
+/// The settings with which the nodes start.
+#[derive(Clone, Debug)]
+pub struct NodeSettings {
+    /// The limits.
+    pub bounds: ConfigurableLimits,
+    /// The intervals and timeouts.
+    pub timing: TimingConfig,
+    /// The nodes that run an earlier release, each with its newest feature level.
+    pub old_nodes: BTreeMap<usize, FeatureLevel>,
+}
+
+impl NodeSettings {
+    /// Returns what `node` announces to its peers.
+    pub fn announcement(&self, node: usize) -> VersionAnnouncement {
+        VersionAnnouncement {
+            level: self
+                .old_nodes
+                .get(&node)
+                .copied()
+                .unwrap_or(FeatureLevel::NEWEST),
+            ..VersionAnnouncement::default()
+        }
+    }
+}
+
 /// A [`ScriptedCluster`] that runs a [`WanScript`].
 pub struct WanCluster {
     cluster: ScriptedCluster<WanScript>,
@@ -73,10 +98,25 @@ impl WanCluster {
         bugs: InjectedBugs,
         bounds: ConfigurableLimits,
     ) -> Self {
+        let settings = NodeSettings {
+            bounds,
+            timing: TimingConfig::default(),
+            old_nodes: BTreeMap::new(),
+        };
+        Self::with_settings(topology, delay_ms, bugs, settings)
+    }
+
+    /// Like [`Self::new`], with other settings.
+    pub fn with_settings(
+        topology: Topology,
+        delay_ms: fn(usize, usize) -> u64,
+        bugs: InjectedBugs,
+        settings: NodeSettings,
+    ) -> Self {
         let script = WanScript {
             topology,
             bugs,
-            bounds,
+            settings,
             filter: Box::new(|_| false),
             checker: SyncReadChecker::default(),
             delay_ms,
@@ -124,9 +164,10 @@ impl DerefMut for WanCluster {
 pub struct WanScript {
     topology: Topology,
     bugs: InjectedBugs,
-    bounds: ConfigurableLimits,
     filter: Box<dyn Fn(&Envelope) -> bool>,
     checker: SyncReadChecker,
+    /// The settings of the nodes that start from now on.
+    pub settings: NodeSettings,
     /// Returns the one-way delay between two different zones.
     pub delay_ms: fn(usize, usize) -> u64,
     /// The bandwidth limits between zones.
@@ -157,9 +198,9 @@ impl Script for WanScript {
             entropy: [starts; 32],
             default_shards: 1,
             default_policy: Policy::default(),
-            timing: TimingConfig::default(),
-            bounds: self.bounds,
-            announcement: VersionAnnouncement::default(),
+            timing: self.settings.timing,
+            bounds: self.settings.bounds,
+            announcement: self.settings.announcement(node),
             observe: true,
             injected_bugs: self.bugs,
         }
@@ -169,7 +210,7 @@ impl Script for WanScript {
         let peers = (0..self.topology.nodes()).filter(|peer| *peer != node);
         let announce = |peer| Input::VersionAnnounced {
             node: node_id(peer),
-            announcement: Some(VersionAnnouncement::default()),
+            announcement: Some(self.settings.announcement(peer)),
         };
         peers.map(announce).collect()
     }
@@ -209,7 +250,7 @@ impl Script for WanScript {
         let link = Link {
             from: envelope.from,
             to: envelope.to,
-            receiver_level: FeatureLevel::NEWEST,
+            receiver_level: self.settings.announcement(envelope.to).level,
         };
         if let Err(violation) = link.transmit(now_ms * MS, &mut envelope.message) {
             self.violation.get_or_insert(violation);

@@ -213,7 +213,7 @@ impl Scenario {
                 ..*options
             })),
             ScenarioKind::Disaster => disaster::draw(options),
-            ScenarioKind::CatchUp | ScenarioKind::ZoneLoss => {
+            ScenarioKind::CatchUp | ScenarioKind::Idle | ScenarioKind::ZoneLoss => {
                 let is_large = RngStreams::new(options.seed)
                     .stream("scenario.catch-up", 0)
                     .chance(0.3);

@@ -87,6 +87,8 @@ pub enum ScenarioKind {
     CatchUp,
     /// One zone is destroyed while its transactions replicate, and is retired or rebuilt.
     ZoneLoss,
+    /// Many shards rest, and then a fault strikes while no request arrives.
+    Idle,
 }
 
 impl ScenarioKind {
@@ -99,6 +101,7 @@ impl ScenarioKind {
             Self::Collections => "collections",
             Self::CatchUp => "catch-up",
             Self::ZoneLoss => "zone-loss",
+            Self::Idle => "idle",
         }
     }
 }

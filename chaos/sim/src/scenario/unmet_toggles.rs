@@ -21,12 +21,15 @@ pub fn unmet_toggles(options: &RunOptions, seeds: u64) -> Vec<&'static str> {
         ("--wan", options.wan, |run| run.has_wan_faults),
     ];
 
-    // Disasters, catch-ups and zone losses have their own events, and none of these.
+    // These scenarios have their own events, and none of these.
     let occurs_in_any = |occurs: Occurs| {
         let mut seeds = (0..seeds).map(|offset| options.seed.wrapping_add(offset));
         !matches!(
             options.kind,
-            ScenarioKind::Disaster | ScenarioKind::CatchUp | ScenarioKind::ZoneLoss
+            ScenarioKind::Disaster
+                | ScenarioKind::CatchUp
+                | ScenarioKind::Idle
+                | ScenarioKind::ZoneLoss
         ) && seeds.any(|seed| occurs(&Scenario::draw(&RunOptions { seed, ..*options })))
     };
     toggles

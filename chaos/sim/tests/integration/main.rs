@@ -18,6 +18,7 @@ mod disasters;
 mod disk_full;
 mod disk_replacement;
 mod guarantees;
+mod idle;
 mod membership;
 mod node_deaths;
 mod partial_partition;
