@@ -1,6 +1,7 @@
 //! Sends requests to the cores and waits for all of their responses. Unary calls, scans, admin.v1
 //! and the metrics endpoint use this module.
 
+mod recent_statuses;
 mod recent_successes;
 mod request_usage;
 
@@ -29,6 +30,7 @@ use crate::links::Links;
 use crate::metrics::Metrics;
 use crate::status::LocalStatus;
 use crate::usage::{NodeUsage, PhaseTimer, RequestKind, RequestSource};
+use recent_statuses::RecentStatuses;
 use recent_successes::RecentSuccesses;
 
 /// Extra time to wait for a response after the request's deadline. It is needed because a core
@@ -83,6 +85,7 @@ pub struct CoreClient {
     pub usage: Arc<NodeUsage>,
     pub(crate) history: ConsoleHistory,
     pub(crate) successes: RecentSuccesses,
+    statuses: RecentStatuses,
     /// A round-robin counter that selects the core thread on which the next view is opened.
     round_robin: AtomicUsize,
 }
@@ -106,6 +109,7 @@ impl CoreClient {
             usage,
             history: ConsoleHistory::default(),
             successes: RecentSuccesses::default(),
+            statuses: RecentStatuses::default(),
             round_robin: AtomicUsize::new(0),
         }
     }
@@ -396,8 +400,26 @@ impl CoreClient {
             let Ok(Response::Groups(part)) = response else {
                 return None;
             };
-            groups.extend(part);
+            if groups.is_empty() {
+                groups = part;
+            } else {
+                groups.extend(part);
+            }
         }
+        Some(groups)
+    }
+
+    /// Like [`Self::group_statuses`], for periodic monitors. With many replicas, the result may be up to a
+    /// second old.
+    pub(crate) async fn recent_group_statuses(
+        &self,
+        timeout: Duration,
+    ) -> Option<Arc<Vec<GroupStatus>>> {
+        if let Some(groups) = self.statuses.get(Instant::now()) {
+            return Some(groups);
+        }
+        let groups = Arc::new(self.group_statuses(timeout).await?);
+        self.statuses.set(Instant::now(), Arc::clone(&groups));
         Some(groups)
     }
 

@@ -185,6 +185,9 @@ impl Scraper {
         metrics.outbox_bytes.set(sum(|group| group.outbox_bytes));
         metrics.groups.set(sum(|_| 1));
         metrics
+            .groups_awake
+            .set(sum(|group| u64::from(group.rested_ms.is_none())));
+        metrics
             .groups_led
             .set(sum(|group| u64::from(group.is_leader)));
         let degraded =

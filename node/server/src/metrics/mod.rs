@@ -148,6 +148,7 @@ pub struct Metrics {
     disk_free_bytes: Gauge,
     disk_size_bytes: Gauge,
     pub(crate) groups: Gauge,
+    pub(crate) groups_awake: Gauge,
     pub(crate) in_flight: Gauge,
     pub(crate) core_requests: Family<CoreLabel, Gauge>,
     pub(crate) core_peer_bytes: Family<CoreLabel, Gauge>,
@@ -212,6 +213,7 @@ impl Metrics {
             disk_free_bytes: Gauge::default(),
             disk_size_bytes: Gauge::default(),
             groups: Gauge::default(),
+            groups_awake: Gauge::default(),
             in_flight: Gauge::default(),
             core_requests: Family::default(),
             core_peer_bytes: Family::default(),
@@ -384,6 +386,11 @@ impl Metrics {
             "groups",
             "Raft groups that have a replica on this node",
             self.groups.clone(),
+        );
+        all.register(
+            "groups_awake",
+            "Raft groups on this node that are not resting",
+            self.groups_awake.clone(),
         );
         all.register(
             "groups_led",

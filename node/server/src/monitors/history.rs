@@ -84,9 +84,15 @@ async fn add_lag(
     calls: &CoreClient,
     by_keyspace: &mut BTreeMap<KeyspaceId, Traffic>,
 ) -> Option<()> {
-    let groups = calls.group_statuses(TIMEOUT).await?;
+    let groups = calls.recent_group_statuses(TIMEOUT).await?;
+    // A leader rests only if every running replica and zone has its writes.
+    let (catalog, contacts) = (calls.cluster.catalog(), &calls.cluster.reachability);
+    let has_absent_node = catalog.nodes.keys().any(|node| {
+        *node != calls.cluster.local.id && (contacts.is_overdue(*node) || contacts.is_silent(*node))
+    });
     let led = groups
         .iter()
+        .filter(|status| status.rested_ms.is_none() || has_absent_node)
         .filter(|status| status.is_leader && status.group.keyspace != KeyspaceId::CONTROL);
     let lags = calls
         .shard_lag(

@@ -14,8 +14,21 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 /// Maximum number of shards that are probed in one round. With more shards, each is probed less often.
 const PROBES_MAX: usize = 128;
 
+/// Replaces `PROBES_MAX` for the shards that have rested since before their last probe.
+const RESTING_PROBES_MAX: usize = 8;
+
 /// How long a shard must fail before it is reported. Several elections could complete in this time.
 const GRACE_PERIOD: Duration = Duration::from_secs(3);
+
+/// What a node knows about a shard without a probe.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Expectation {
+    /// Its replica expects requests to fail.
+    Doubted,
+    Unknown,
+    /// Nothing that could affect the shard has happened for this long.
+    Undisturbed(Duration),
+}
 
 #[derive(Clone, Copy, Debug)]
 struct Verdict {
@@ -34,26 +47,40 @@ impl ShardEvidence {
         self.0.retain(|group, _| exists(group));
     }
 
-    /// Returns the groups among `candidates` to probe now. Each candidate says whether there is a reason
-    /// to doubt that it serves.
+    /// Returns the groups among `candidates` to probe now.
     pub(crate) fn select_due(
         &self,
         now: Instant,
-        candidates: Vec<(GroupId, bool)>,
+        candidates: Vec<(GroupId, Expectation)>,
     ) -> Vec<GroupId> {
-        let due_at = |(group, is_doubted): (GroupId, bool)| {
-            let due_at = self.0.get(&group).map(|verdict| match verdict.failure {
-                None if !is_doubted => verdict.at + PROBE_INTERVAL,
-                None | Some(_) => verdict.at,
-            });
-            due_at.is_none_or(|at| at <= now).then_some((due_at, group))
-        };
+        let (mut due, mut resting) = (Vec::new(), Vec::new());
+        for (group, expectation) in candidates {
+            let Some(verdict) = self.0.get(&group) else {
+                due.push((None, group));
+                continue;
+            };
 
-        let mut due: Vec<_> = candidates.into_iter().filter_map(due_at).collect();
-        due.sort_unstable();
-        due.into_iter()
-            .take(PROBES_MAX)
-            .map(|(_, group)| group)
+            // A leader may have noticed the last disturbance later than this node.
+            let (age, regular_at) = (now.duration_since(verdict.at), verdict.at + PROBE_INTERVAL);
+            match expectation {
+                _ if verdict.failure.is_some() => due.push((Some(verdict.at), group)),
+                Expectation::Doubted => due.push((Some(verdict.at), group)),
+                Expectation::Unknown | Expectation::Undisturbed(_) if now < regular_at => {}
+                Expectation::Undisturbed(time) if time >= age + PROBE_INTERVAL => {
+                    resting.push((Some(regular_at), group));
+                }
+                Expectation::Unknown | Expectation::Undisturbed(_) => {
+                    due.push((Some(regular_at), group));
+                }
+            }
+        }
+
+        let oldest = |mut groups: Vec<(Option<Instant>, GroupId)>, count| {
+            groups.sort_unstable();
+            groups.into_iter().take(count).map(|(_, group)| group)
+        };
+        oldest(due, PROBES_MAX)
+            .chain(oldest(resting, RESTING_PROBES_MAX))
             .collect()
     }
 
@@ -103,6 +130,7 @@ mod tests {
     use meridian_causal::ZoneId;
     use meridian_core::ids::KeyspaceId;
 
+    use super::Expectation::{Doubted, Undisturbed, Unknown};
     use super::*;
     use crate::status::health::Rejected;
 
@@ -154,7 +182,13 @@ mod tests {
             evidence.record(group(shard), now, now, verdict);
         }
 
-        let candidates = || vec![(group(0), false), (group(1), true), (group(2), false)];
+        let candidates = || {
+            vec![
+                (group(0), Unknown),
+                (group(1), Doubted),
+                (group(2), Unknown),
+            ]
+        };
         assert_eq!(evidence.select_due(now, candidates()), [group(1), group(2)]);
         assert_eq!(
             evidence
@@ -165,9 +199,24 @@ mod tests {
     }
 
     #[test]
+    fn resting_shards_are_probed_rarely_until_they_are_disturbed() {
+        let (mut evidence, start) = (ShardEvidence::default(), Instant::now());
+        (0..100).for_each(|shard| evidence.record(group(shard), start, start, None));
+
+        let probes = |rested_s| {
+            let expectation = Undisturbed(Duration::from_secs(rested_s));
+            let candidates = (0..100).map(|shard| (group(shard), expectation)).collect();
+            evidence
+                .select_due(start + Duration::from_secs(10), candidates)
+                .len()
+        };
+        assert_eq!([12, 11, 0].map(probes), [RESTING_PROBES_MAX, 100, 100]);
+    }
+
+    #[test]
     fn rounds_are_bounded_and_failing_shards_do_not_starve_the_others() {
         let (mut evidence, start) = (ShardEvidence::default(), Instant::now());
-        let candidates = || (0..256).map(|shard| (group(shard), false)).collect();
+        let candidates = || (0..256).map(|shard| (group(shard), Unknown)).collect();
         for round in 1..=2 {
             let now = start + PROBE_INTERVAL * round;
             let due = evidence.select_due(now, candidates());

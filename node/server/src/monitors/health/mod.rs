@@ -9,6 +9,7 @@ mod evidence;
 mod probe;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
@@ -46,6 +47,33 @@ struct ShardHealth {
     is_alone: bool,
 }
 
+/// The facts whose change can affect a shard of which this node has no replica.
+#[derive(Debug, PartialEq, Eq)]
+struct ClusterOutline {
+    revision: u64,
+    /// The nodes that have missed a heartbeat.
+    silent: Vec<NodeId>,
+    /// The number of this node's replicas that expect requests to fail, as those of others may.
+    rejecting: usize,
+}
+
+impl ClusterOutline {
+    fn of(cluster: &ClusterState, groups: &[GroupStatus]) -> Self {
+        let (catalog, contacts) = (cluster.catalog(), &cluster.reachability);
+        let nodes = catalog.nodes.keys().copied();
+        Self {
+            revision: catalog.revision,
+            silent: nodes
+                .filter(|node| contacts.is_overdue(*node) || contacts.is_silent(*node))
+                .collect(),
+            rejecting: groups
+                .iter()
+                .filter(|status| status.rejections.writes.is_some())
+                .count(),
+        }
+    }
+}
+
 /// Checks the node's health periodically and publishes the result. Never returns.
 pub async fn run(calls: &CoreClient, tls: &NodeTls, reporter: &HealthReporter) {
     let shards = watch::Sender::default();
@@ -63,13 +91,25 @@ fn checks() -> Interval {
 
 async fn probe_shards(calls: &CoreClient, results: &watch::Sender<ShardHealth>) {
     let (mut ticks, mut evidence) = (checks(), ShardEvidence::default());
+    let (mut previous, mut outline, mut changed_at) = (Arc::default(), None, Instant::now());
     loop {
         ticks.tick().await;
         // Cores that are too busy to report give no evidence either way.
-        let Some(groups) = calls.group_statuses(STATUS_TIMEOUT).await else {
+        let Some(groups) = calls.recent_group_statuses(STATUS_TIMEOUT).await else {
             continue;
         };
-        probe_round(calls, &groups, &mut evidence).await;
+        if Arc::ptr_eq(
+            &std::mem::replace(&mut previous, Arc::clone(&groups)),
+            &groups,
+        ) {
+            continue;
+        }
+
+        let current = Some(ClusterOutline::of(&calls.cluster, &groups));
+        if outline != current {
+            (outline, changed_at) = (current, Instant::now());
+        }
+        probe_round(calls, &groups, changed_at.elapsed(), &mut evidence).await;
 
         let zone = calls.cluster.local.zone;
         let leads_in_zone = groups
@@ -86,7 +126,12 @@ async fn probe_shards(calls: &CoreClient, results: &watch::Sender<ShardHealth>) 
 }
 
 /// Checks the shards that need no request, and those of the others that are due.
-async fn probe_round(calls: &CoreClient, groups: &[GroupStatus], evidence: &mut ShardEvidence) {
+async fn probe_round(
+    calls: &CoreClient,
+    groups: &[GroupStatus],
+    calm: Duration,
+    evidence: &mut ShardEvidence,
+) {
     let (catalog, started) = (calls.cluster.catalog(), Instant::now());
     let local: BTreeMap<GroupId, &GroupStatus> =
         groups.iter().map(|status| (status.group, status)).collect();
@@ -104,7 +149,7 @@ async fn probe_round(calls: &CoreClient, groups: &[GroupStatus], evidence: &mut 
     let mut candidates = Vec::new();
     for probe in probes.values() {
         if probe.needs_requests() {
-            candidates.push((probe.group, probe.is_doubted()));
+            candidates.push((probe.group, probe.expectation(calm)));
         } else {
             evidence.record(probe.group, started, started, probe.run(calls).await);
         }

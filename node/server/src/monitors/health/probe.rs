@@ -14,6 +14,7 @@ use meridian_core::catalog::{Catalog, Keyspace, Mode};
 use meridian_core::ids::{GroupId, ShardId};
 use meridian_core::limits::REQUEST_ROUND_TRIPS;
 
+use super::evidence::Expectation;
 use crate::access::Authorized;
 use crate::core_client::{CoreCall, CoreClient};
 use crate::status::health::{Rejected, Rejection};
@@ -65,9 +66,20 @@ impl<'a> ShardProbe<'a> {
         !self.is_led_here() || self.default_level().is_some()
     }
 
-    /// Returns whether this node's replica expects requests to fail.
-    pub(crate) fn is_doubted(&self) -> bool {
-        self.local_rejection().is_some()
+    /// Returns what this node knows about the shard. `calm` is the time for which the cluster has not
+    /// changed, and stands in for a replica's rest if this node has none.
+    pub(crate) fn expectation(&self, calm: Duration) -> Expectation {
+        let rested = self.local.map_or(Some(calm), |status| {
+            status.rested_ms.map(Duration::from_millis)
+        });
+        if self.local_rejection().is_some() {
+            Expectation::Doubted
+        } else if self.default_level().is_some() {
+            // Such reads also depend on other zones.
+            Expectation::Unknown
+        } else {
+            rested.map_or(Expectation::Unknown, Expectation::Undisturbed)
+        }
     }
 
     /// Returns the requests that the shard rejects, if any.

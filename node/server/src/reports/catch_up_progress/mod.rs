@@ -40,11 +40,11 @@ async fn poll(calls: Arc<CoreClient>, engine: Arc<dyn Engine>, latest: CatchUpRe
     loop {
         tokio::time::sleep(SAMPLE_INTERVAL).await;
         // A core that does not respond is reported as such.
-        let Some(groups) = calls.group_statuses(SAMPLE_INTERVAL).await else {
+        let Some(groups) = calls.recent_group_statuses(SAMPLE_INTERVAL).await else {
             continue;
         };
-        let catch_ups = groups.into_iter().flat_map(|status| {
-            let catch_ups = status.backlogs.catch_ups.into_iter();
+        let catch_ups = groups.iter().flat_map(|status| {
+            let catch_ups = status.backlogs.catch_ups.iter().cloned();
             catch_ups.map(move |catch_up| (status.group, catch_up))
         });
         let catch_ups: Vec<_> = catch_ups.collect();
