@@ -5,17 +5,19 @@
 #
 # footprint     memory and disk use of a node: idle, after an import, and after reading everything
 # expiry        memory and disk use before and after keys expire
-# idle-shards   CPU use of an idle node, by the number of shards
+# idle-shards   CPU use and traffic of idle nodes with 1,600 shards, in each mode
+# idle-failover the loss of the node that leads most of 5,000 idle shards
 # transfer      export, incremental backup and verification
 # rejoin        a node that missed an import
 # flush         FLUSHDB
 #
-# BIN_DIR holds release builds of kv, kv-node and kv-bench. KEYS and VALUE_BYTES replace the size of a scenario's data set.
+# BIN_DIR holds release builds of kv, kv-node and kv-bench. KEYS, VALUE_BYTES and SHARDS replace a scenario's sizes, and
+# LAYOUTS selects among sync:3, async:1, async:3 and snapshot:3, each a mode and a number of zones.
 # bulk.sh measures imports, restores, alters, splits and rebuilds.
 set -euo pipefail
-usage='usage: operations.sh BIN_DIR footprint|expiry|idle-shards|transfer|rejoin|flush'
+usage='usage: operations.sh BIN_DIR footprint|expiry|idle-shards|idle-failover|transfer|rejoin|flush'
 scenario=${2:-}
-[[ $scenario =~ ^(footprint|expiry|idle-shards|transfer|rejoin|flush)$ ]] || { echo "$usage" >&2; exit 2; }
+[[ $scenario =~ ^(footprint|expiry|idle-shards|idle-failover|transfer|rejoin|flush)$ ]] || { echo "$usage" >&2; exit 2; }
 # shellcheck source=benches/servers.sh
 source "$(dirname "${BASH_SOURCE[0]}")/servers.sh" "$1"
 
@@ -69,18 +71,84 @@ expiry() {
     print_usage 1 "six minutes later, with $(redis-cli -h "$net.1" -p 7403 dbsize) keys"
 }
 
-cpu_ticks() { awk '{ print $14 + $15 }' "/proc/${node_pids[1]}/stat"; }
+cpu_ticks() { awk '{ print $14 + $15 }' "/proc/${node_pids[$1]}/stat"; }
+
+# metric NAME NODE...: prints the sum of a metric over its labels and the given nodes.
+metric() {
+    local node
+    for node in "${@:2}"; do curl --silent --fail --max-time 30 "http://$net.$node:7402/metrics"; done |
+        awk -v name="meridian_$1" '$1 == name || index($1, name "{") == 1 { sum += $NF } END { printf "%d", sum }'
+}
+
+# start_idle MODE:ZONES SHARDS: starts three nodes with keyspaces of 100 shards, and waits until their leaders have settled.
+start_idle() {
+    local added home=()
+    if [[ $1 == *:1 ]]; then start_one_zone; else start_three_zones; fi
+    if [[ $1 == snapshot:* ]]; then home=(--home z1); fi
+    # Its groups in one zone could not get a leader after the loss of that zone.
+    if [[ $1 == sync:* ]]; then kv keyspace alter default --mode sync >/dev/null; fi
+    for ((added = 0; added < $2; added += 100)); do
+        kv keyspace create "idle-$added" --mode "${1%:*}" --shards 100 "${home[@]}" >/dev/null
+    done
+    await n1 kv health
+    sleep 45
+}
+
+stop_idle() {
+    local node
+    for node in "$@"; do kill_node "$node"; done
+    rm -r "$work"/n[123]
+}
+
+# print_idle_cost LABEL NODE...: measures 20 seconds without a scrape, which would cost more than they do.
+print_idle_cost() {
+    local node bytes started_ms seconds=20 ticks=() percents=()
+    bytes=$(metric link_sent_bytes_total "${@:2}")
+    started_ms=$(date +%s%3N)
+    sleep 2
+    for node in "${@:2}"; do ticks[node]=$(cpu_ticks "$node"); done
+    sleep "$seconds"
+    for node in "${@:2}"; do
+        percents+=("$(awk -v ticks=$(($(cpu_ticks "$node") - ticks[node])) -v total=$((seconds * $(getconf CLK_TCK))) \
+            'BEGIN { printf "%.1f%%", 100 * ticks / total }')")
+    done
+    bytes=$((($(metric link_sent_bytes_total "${@:2}") - bytes) * 1000 / ($(date +%s%3N) - started_ms) / ($# - 1)))
+    print_usage "$2" "$1: ${percents[*]} of a core, $bytes B/s per node to other zones, $(metric groups_awake "${@:2}") replicas awake"
+}
 
 idle_shards() {
-    local added=0 target ticks seconds=10
-    start_three_zones
-    for target in 0 300 700 1600; do
-        for (( ; added < target; added += 100)); do kv keyspace create "idle-$added" --mode async --shards 100 >/dev/null; done
-        await n1 kv health
-        sleep "$seconds"
-        ticks=$(cpu_ticks)
-        sleep "$seconds"
-        print_usage 1 "$added shards besides the default keyspace, $((($(cpu_ticks) - ticks) * 100 / $(getconf CLK_TCK) / seconds))% of a core"
+    local layout
+    for layout in ${LAYOUTS:-sync:3 async:1 async:3 snapshot:3}; do
+        start_idle "$layout" "${SHARDS:-1600}"
+        print_idle_cost "$layout" 1 2 3
+        stop_idle 1 2 3
+    done
+}
+
+all_are_led() { (($(metric groups_led "${@:2}") >= $1)); }
+
+idle_failover() {
+    local layout node victim led groups survivors killed_ms keyspace
+    for layout in ${LAYOUTS:-sync:3 async:1}; do
+        start_idle "$layout" "${SHARDS:-5000}"
+        read -r led victim < <(for node in 1 2 3; do echo "$(metric groups_led "$node") $node"; done | sort -rn)
+        mapfile -t survivors < <(seq 3 | grep -vx "$victim")
+        groups=$(metric groups_led 1 2 3)
+        sleep 2
+
+        killed_ms=$(date +%s%3N)
+        kill_node "$victim"
+        # The leaders of a keyspace gather on one node, so only some keyspaces have lost theirs.
+        for keyspace in 0 100 200 300 400 500; do
+            kv --endpoints "$net.${survivors[0]}:7400" --keyspace "idle-$keyspace" put key value >/dev/null
+        done
+        echo "$layout: n$victim led $led of $groups groups; six puts were served after $(($(date +%s%3N) - killed_ms)) ms"
+        await "n${survivors[0]}" all_are_led "$groups" "${survivors[@]}"
+        echo "$layout: every group had a leader after $(($(date +%s%3N) - killed_ms)) ms"
+
+        sleep 20
+        print_idle_cost "$layout, with n$victim down" "${survivors[@]}"
+        stop_idle "${survivors[@]}"
     done
 }
 

@@ -61,7 +61,7 @@ write_cluster_file() {
         for node in "$@"; do
             id=$((id + 1))
             printf '[[node]]\nname = "n%d"\nid = %d\nzone = "%s"\n' "$id" "$id" "${node%:*}"
-            printf 'addr = "%s:7400"\npeer_addr = "%s:7401"\n' "${node#*:}" "${node#*:}"
+            printf 'addr = "%s:7400"\npeer_addr = "%s:7401"\nmetrics_addr = "%s:7402"\n' "${node#*:}" "${node#*:}" "${node#*:}"
         done
     } >"$work/cluster.toml"
 }
