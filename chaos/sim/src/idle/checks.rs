@@ -109,12 +109,12 @@ impl IdleRun {
         let mut awake: BTreeSet<GroupId> = self.replicas().into_keys().collect();
         for _ in 0..REST_S {
             self.cluster.run(1_000);
-            let cores = self
+            let mut cores = self
                 .cluster
                 .nodes
                 .iter()
                 .filter_map(|node| node.core.as_ref());
-            if let Some(problem) = cores.filter_map(|core| core.audit().err()).next() {
+            if let Some(problem) = cores.find_map(|core| core.audit().err()) {
                 return self.violation("audit", problem);
             }
 

@@ -414,11 +414,11 @@ impl CoreClient {
     pub(crate) async fn recent_group_statuses(
         &self,
         timeout: Duration,
-    ) -> Option<Arc<Vec<GroupStatus>>> {
+    ) -> Option<Arc<[GroupStatus]>> {
         if let Some(groups) = self.statuses.get(Instant::now()) {
             return Some(groups);
         }
-        let groups = Arc::new(self.group_statuses(timeout).await?);
+        let groups = Arc::<[GroupStatus]>::from(self.group_statuses(timeout).await?);
         self.statuses.set(Instant::now(), Arc::clone(&groups));
         Some(groups)
     }

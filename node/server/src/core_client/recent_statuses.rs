@@ -15,16 +15,16 @@ const AGE_MAX: Duration = Duration::from_millis(900);
 
 /// The latest report, and the time at which it arrived.
 #[derive(Debug, Default)]
-pub(super) struct RecentStatuses(Mutex<Option<(Instant, Arc<Vec<GroupStatus>>)>>);
+pub(super) struct RecentStatuses(Mutex<Option<(Instant, Arc<[GroupStatus]>)>>);
 
 impl RecentStatuses {
-    pub(super) fn get(&self, now: Instant) -> Option<Arc<Vec<GroupStatus>>> {
+    pub(super) fn get(&self, now: Instant) -> Option<Arc<[GroupStatus]>> {
         let (at, groups) = self.0.lock().clone()?;
         let age_max = AGE_MAX.min(AGE_PER_GROUP * groups.len().saturating_as());
         (now.duration_since(at) < age_max).then_some(groups)
     }
 
-    pub(super) fn set(&self, now: Instant, groups: Arc<Vec<GroupStatus>>) {
+    pub(super) fn set(&self, now: Instant, groups: Arc<[GroupStatus]>) {
         *self.0.lock() = Some((now, groups));
     }
 }
