@@ -183,7 +183,7 @@ swarm-long: ## Simulate new seeds of every mode and run the experiments (SEEDS=1
 	@$(MAKE) swarm PROFILE=fast FROM=$$(($(FROM) + $(SEEDS))) SEEDS=$$(($(SEEDS) / 2)) ALTERS=always
 	@for scenario in witness disaster collections zone-loss; do $(MAKE) swarm PROFILE=fast FROM=$(FROM) SEEDS=$$(($(SEEDS) / 2)) SCENARIO=$$scenario || exit; done
 	@for mode in async sync snapshot; do $(MAKE) swarm PROFILE=fast FROM=$(FROM) SEEDS=$$(($(SEEDS) / 10)) MODE=$$mode SCENARIO=catch-up; done
-	@for mode in async sync snapshot; do $(MAKE) swarm PROFILE=fast FROM=$(FROM) SEEDS=$$(($(SEEDS) / 2)) MODE=$$mode SCENARIO=idle || exit; done
+	@for scenario in idle feed; do for mode in async sync snapshot; do $(MAKE) swarm PROFILE=fast FROM=$(FROM) SEEDS=$$(($(SEEDS) / 2)) MODE=$$mode SCENARIO=$$scenario || exit; done; done
 	@$(MAKE) experiments SEEDS=3
 	@"$(TARGET)/fast/kv-chaos" marks "$$MARKS"
 

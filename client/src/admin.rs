@@ -237,6 +237,8 @@ impl NodeAdmin {
         invoke keyspace_max_size = set_max_size: MaxSizeRequest => LimitResponse;
         /// Pins the layout of a keyspace's leaders, or lets the load decide.
         invoke keyspace_leaders = set_leaders: LeadersRequest => LimitResponse;
+        /// Sets for how long a keyspace keeps its changes for watches.
+        invoke keyspace_history = set_history: HistoryRequest => LimitResponse;
         /// Sets or removes the request rate limit of a user.
         invoke user_rate_limit = set_rate_limit: RateLimitRequest => LimitResponse;
         /// Lists the request rate limits.

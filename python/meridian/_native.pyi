@@ -71,6 +71,8 @@ class Keyspace:
 
 class Feed:
     revision: Optional[str]
+    lag: float
+    has_change: bool
     @staticmethod
     def entries(keyspace: Keyspace, scanning: Scanning) -> Feed: ...
     @staticmethod

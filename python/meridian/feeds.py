@@ -88,6 +88,27 @@ class Watch(Endless[Change]):
         """
         return self._revision or self._feed.revision
 
+    @property
+    def lag(self) -> float:
+        """The age in seconds of the oldest pending change, when the watch received its last batch."""
+        return self._feed.lag
+
+    def next_batch(self, limit: int = 100) -> list[Change]:
+        """Waits for a change, and returns it with those that have already arrived, up to `limit`.
+
+        Returns an empty list once the watch is closed.
+        """
+        if limit < 1:
+            raise ValueError(f"limit must be at least 1, not {limit}")
+        try:
+            changes = [next(self)]
+        except StopIteration:
+            return []
+
+        while len(changes) < limit and self._feed.has_change:
+            changes.append(self._made(self._feed.take()))
+        return changes
+
     def _made(self, facts: Any) -> Change:
         change = change_of(facts)
         self._revision = change.revision

@@ -51,6 +51,8 @@ struct FeedState {
     items: Mutex<VecDeque<Result<FeedItem, Error>>>,
     /// The revision from which a watch continues after all queued items.
     revision: Mutex<Option<String>>,
+    /// The lag of a watch at its last batch.
+    lag: Mutex<Duration>,
     closed: watch::Sender<bool>,
 }
 
@@ -64,6 +66,7 @@ impl Feed {
             source: tokio::sync::Mutex::new(source),
             items: Mutex::default(),
             revision: Mutex::default(),
+            lag: Mutex::default(),
             closed: watch::Sender::new(false),
         })))
     }
@@ -123,6 +126,15 @@ impl Feed {
             .map_err(|error| CallError::from(error).into_exception(py))
     }
 
+    /// Returns whether the next queued item is a change.
+    #[getter]
+    fn has_change(&self) -> PyResult<bool> {
+        Ok(matches!(
+            locked(&self.0.get()?.items).front(),
+            Some(Ok(FeedItem::Change(_)))
+        ))
+    }
+
     /// Waits for more scan entries or watch events. The call resolves to `false` if the stream has
     /// ended or was closed.
     fn more(&self) -> PyResult<Pending> {
@@ -142,6 +154,12 @@ impl Feed {
     #[getter]
     fn revision(&self) -> PyResult<Option<String>> {
         Ok(locked(&self.0.get()?.revision).clone())
+    }
+
+    /// Returns the lag of a watch at its last batch, in seconds.
+    #[getter]
+    fn lag(&self) -> PyResult<f64> {
+        Ok(locked(&self.0.get()?.lag).as_secs_f64())
     }
 
     /// Closes the stream, which also ends any calls that are waiting on it.
@@ -169,10 +187,24 @@ impl FeedState {
                 Ok(more)
             }
             FeedSource::Watch(watch) => {
-                let batch = watch.next_batch().await?;
-                let items = batch.events.into_iter().map(WatchEventDict::from);
-                locked(&self.items).extend(items.map(FeedItem::Change).map(Ok));
-                *locked(&self.revision) = Some(batch.revision.to_string());
+                let first = watch.next_batch().await?;
+                *locked(&self.lag) = watch.lag();
+
+                // Also take the batches that are available without waiting.
+                let (mut next, mut items) = (Some(Ok(first)), locked(&self.items));
+                while let Some(result) = next.take() {
+                    match result {
+                        Ok(batch) => {
+                            let events = batch.events.into_iter().map(WatchEventDict::from);
+                            items.extend(events.map(FeedItem::Change).map(Ok));
+                            *locked(&self.revision) = Some(batch.revision.to_string());
+                            if items.len() < BATCH_ITEMS_MAX {
+                                next = watch.next_batch().now_or_never();
+                            }
+                        }
+                        Err(error) => items.push_back(Err(error)),
+                    }
+                }
                 Ok(true)
             }
             FeedSource::Follow(follow) => {

@@ -231,6 +231,14 @@ pub enum InjectedBug {
     RestWithFollowerBehind,
     /// A leader rests beyond the next expiry.
     RestPastExpiry,
+    /// A watcher that changes its zone skips a write.
+    MoveSkipsWrite,
+    /// A watcher that changes its zone receives a write again.
+    MoveRepeatsWrite,
+    /// A successor omits an entry of the history that it inherits.
+    SplitDropsEntry,
+    /// A watcher that continues in a successor receives writes again.
+    SplitRepeatsWrite,
     /// A leader rejects a retried write without checking whether it has applied it.
     RejectWithoutOpIdCheck,
     /// A former leader reports that no time is left on any lease.
@@ -358,6 +366,10 @@ impl InjectedBug {
             Self::PulseConfirmsRead => &mut bugs.rest.pulse_confirms_read,
             Self::RestWithFollowerBehind => &mut bugs.rest.with_follower_behind,
             Self::RestPastExpiry => &mut bugs.rest.past_expiry,
+            Self::MoveSkipsWrite => &mut bugs.feed.move_skips_write,
+            Self::MoveRepeatsWrite => &mut bugs.feed.move_repeats_write,
+            Self::SplitDropsEntry => &mut bugs.feed.split_drops_entry,
+            Self::SplitRepeatsWrite => &mut bugs.feed.split_repeats_write,
         };
         *bug = BugSwitch::ON;
         bugs

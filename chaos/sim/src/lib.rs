@@ -22,6 +22,7 @@ pub mod disaster;
 pub mod disk;
 pub mod event_queue;
 pub mod fault_script;
+pub mod feed;
 pub mod forward_deliveries;
 pub mod hardware_clock;
 pub mod history;

@@ -12,7 +12,7 @@ use crate::scenario::{RunOptions, Scenario, ScenarioKind, ScenarioToggle, Topolo
 use crate::trace::TraceWriter;
 use crate::violation::Violation;
 use crate::world::{RunStats, World};
-use crate::{catch_up, disaster, idle, zone_loss};
+use crate::{catch_up, disaster, feed, idle, zone_loss};
 
 /// The result of a simulation run.
 #[derive(Debug)]
@@ -51,6 +51,7 @@ pub fn run_scenario(options: RunOptions, scenario: Scenario, trace: TraceWriter)
             World::new(scenario, trace).run()
         }
         ScenarioKind::Disaster => disaster::run(&scenario, trace),
+        ScenarioKind::Feed => feed::run(scenario, options.mode, trace),
         ScenarioKind::Idle => idle::run(&scenario, options.seed, trace),
         ScenarioKind::ZoneLoss => zone_loss::run(&scenario, trace),
         ScenarioKind::CatchUp => catch_up::run(&scenario, catch_up::draw_plan(options.seed), trace),
@@ -109,6 +110,7 @@ impl RunReport {
                 | ScenarioKind::Disaster
                 | ScenarioKind::Collections
                 | ScenarioKind::CatchUp
+                | ScenarioKind::Feed
                 | ScenarioKind::Idle
                 | ScenarioKind::ZoneLoss) => format!(" --scenario {}", kind.name()),
             },
@@ -123,6 +125,7 @@ impl RunReport {
                 ScenarioKind::Ordinary
                     | ScenarioKind::Collections
                     | ScenarioKind::CatchUp
+                    | ScenarioKind::Feed
                     | ScenarioKind::Idle
                     | ScenarioKind::ZoneLoss
             ) {

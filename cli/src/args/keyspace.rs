@@ -1,5 +1,7 @@
 //! Arguments of `kv keyspace`.
 
+use std::time::Duration;
+
 use clap::{Args, Subcommand};
 
 use super::{AlterArgs, ConfirmArgs, PolicyArgs, examples};
@@ -21,6 +23,10 @@ pub(crate) struct NewKeyspaceArgs {
     /// Reject writes that add data once the keyspace has this size, such as 10GiB [default: none]
     #[arg(long, value_name = "SIZE", value_parser = super::usage::max_size)]
     pub(crate) max_size: Option<u64>,
+    /// Keep changes for this long, such as 24h, so that watches can resume. A disk budget limits them [default: only the
+    /// last 16 MiB of each shard]
+    #[arg(long, value_name = "DURATION", value_parser = super::usage::history)]
+    pub(crate) history: Option<Duration>,
 }
 
 /// The subcommands of `kv keyspace`.

@@ -136,6 +136,12 @@ pub(crate) struct AlterArgs {
         "PolicyArgs", "no_max_lag", "shards", "cancel", "max_size",
     ])]
     pub(crate) leaders: Option<String>,
+    /// Keep changes for this long, such as 24h, so that watches can resume. A disk budget limits them. `default` keeps only the
+    /// last 16 MiB of each shard
+    #[arg(long, value_name = "DURATION", value_parser = super::usage::history, conflicts_with_all = [
+        "PolicyArgs", "no_max_lag", "shards", "cancel", "max_size", "leaders",
+    ])]
+    pub(crate) history: Option<Duration>,
     /// Cancel a change that is still in progress
     #[arg(long, conflicts_with_all = [
         "mode", "zones", "witness", "ack", "on_zone_loss", "home", "interval", "max_lag", "on_breach", "no_max_lag",

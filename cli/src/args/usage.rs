@@ -49,6 +49,14 @@ fn trace_id(text: &str) -> Result<String, &'static str> {
         .ok_or("expected 32 hexadecimal digits, or a traceparent")
 }
 
+/// Parses the length of a history. `default` gives 0.
+pub(super) fn history(text: &str) -> Result<std::time::Duration, String> {
+    match text {
+        "default" => Ok(std::time::Duration::ZERO),
+        _ => crate::parse::timeout(text).map_err(|error| format!("{error}, or `default`")),
+    }
+}
+
 /// Parses a size quota into bytes. `none` gives 0. The unit is required, and `10G` could mean either of two.
 pub(super) fn max_size(text: &str) -> Result<u64, &'static str> {
     const UNITS: [(&str, u64); 9] = [

@@ -26,7 +26,7 @@ pub struct WatchEvent {
     /// The id of the transaction that made the change, and the number of shards that it wrote to.
     /// `None` for a single write.
     pub transaction: Option<(u128, u32)>,
-    /// The position in the zone's stream of changes from which to resume the watch after this
+    /// The position from which to resume the watch after this
     /// event.
     pub revision: Revision,
 }
@@ -51,7 +51,7 @@ pub enum Followed {
 pub struct WatchBatch {
     /// The changes in the batch. The list may be empty.
     pub events: Vec<WatchEvent>,
-    /// The position in the zone's stream of changes from which to resume the watch after this
+    /// The position from which to resume the watch after this
     /// batch.
     pub revision: Revision,
     /// The node that sent the batch.

@@ -1,9 +1,8 @@
-//! Watches: streams of the changes to a key or prefix in one zone.
+//! Watches: streams of the changes to a key or prefix.
 //!
-//! A watch resumes automatically from its last *revision*, a token that marks a position in the
-//! zone's stream of changes. It moves to another node of the zone after a node or connection fails,
-//! and waits out a zone outage of any length. It never moves to another zone, because a revision is
-//! valid only in its own zone.
+//! A watch resumes automatically from its last *revision*, a token that marks the changes that it has
+//! delivered. It moves to another node after a node or connection fails, and to another zone if its own
+//! is unavailable or lacks some of the history. It waits out an outage of any length.
 //!
 //! Permanent errors such as `COMPACTED` are returned to the caller. So is `WATCH_TOO_SLOW`, because
 //! a slow consumer should know about it. After either error, the revision still marks the end of
@@ -11,17 +10,18 @@
 //!
 //! Invariant: no change is skipped or repeated between two batches, even if nodes fail.
 //!
-//! `reconnect` implements the retry policy, and `scan_then_watch` combines a scan with a watch. The
-//! protocol is described in `docs/internals/watch.md`.
+//! `reconnect` implements the retry policy, `node_choice` picks the next node, and `scan_then_watch`
+//! combines a scan with a watch. The protocol is described in `docs/internals/watch.md`.
 
 mod dedup;
 mod event;
+mod node_choice;
 mod query;
 mod reconnect;
 mod scan_then_watch;
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use futures::stream;
 use meridian_proto::kv::v1 as wire;
@@ -37,9 +37,10 @@ use crate::rate_limit_wait::await_turn;
 use crate::reason;
 use crate::result_streams::Changes;
 use crate::retry::backoff;
-use crate::routes::{RouteNode, RoutingScope};
+use crate::routes::{RouteNode, RoutingTable};
 use crate::tokens_and_op_ids::Revision;
-use reconnect::ReconnectBudget;
+use node_choice::{AVOIDANCE, Candidate, NodeChoice, depends_on_zone};
+use reconnect::{ReconnectBudget, is_permanent};
 
 pub use event::{Followed, WatchBatch, WatchEvent};
 pub use query::{WatchKeys, WatchQuery};
@@ -55,8 +56,8 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(12);
 /// A subscription to the changes of a key or prefix, returned by
 /// [`Client::watch`](crate::Client::watch).
 ///
-/// It resumes automatically after node failures, broken connections and outages of the client's
-/// zone. Most programs only need [`Watch::events`].
+/// It resumes automatically after node failures and broken connections. During an outage of the client's
+/// zone, it continues in another, unless the client was built with `stay_in_zone`. Most programs only need [`Watch::events`].
 pub struct Watch {
     inner: Arc<SharedClientState>,
     keyspace: Arc<str>,
@@ -65,9 +66,12 @@ pub struct Watch {
     stream: Option<Streaming<wire::WatchResponse>>,
     /// Whether the open stream has delivered a message.
     has_received: bool,
-    /// The round-robin offset that selects which node of the zone the watch connects to. It is
-    /// incremented after each failure.
+    /// The offset that spreads watches over the nodes of the zone.
     rotation: usize,
+    /// The node of the last attempt, and the time at which the watch last chose its zone.
+    node: Option<(Candidate, Instant)>,
+    choice: NodeChoice,
+    lag: Duration,
     reconnect: ReconnectBudget,
     outage_timeout: Duration,
     large_maps: bool,
@@ -75,7 +79,7 @@ pub struct Watch {
 
 impl Client {
     /// Creates a watch on a key or prefix. It delivers writes from all zones in the order in which
-    /// the client's zone receives them.
+    /// the serving zone receives them.
     ///
     /// The watch starts when it is first polled. Use [`Keyspace::follow`](crate::Keyspace::follow)
     /// to receive the existing entries too.
@@ -99,6 +103,9 @@ impl Watch {
             stream: None,
             has_received: false,
             rotation,
+            node: None,
+            choice: NodeChoice::default(),
+            lag: Duration::ZERO,
             reconnect: ReconnectBudget::default(),
             outage_timeout: Duration::MAX,
             large_maps: false,
@@ -112,7 +119,7 @@ impl Watch {
         Self { large_maps, ..self }
     }
 
-    /// Makes [`Watch::next_batch`] return an error once the zone has been unavailable for
+    /// Makes [`Watch::next_batch`] return an error once no zone has served the watch for
     /// `patience`.
     ///
     /// The caller can report the outage and then call `next_batch` again. By default, a watch waits
@@ -132,6 +139,14 @@ impl Watch {
         &self.revision
     }
 
+    /// Returns how far behind the watch was when it received its last message: the age, by this machine's clock, of the
+    /// oldest change that the serving zone had logged and the watch had not returned before.
+    ///
+    /// It excludes the time that a write takes to reach that zone.
+    pub const fn lag(&self) -> Duration {
+        self.lag
+    }
+
     /// Waits for the next batch of changes, also across outages.
     ///
     /// If the watch was created without a revision, the first batch may be empty and only confirms
@@ -141,6 +156,7 @@ impl Watch {
         loop {
             match self.next_message().await {
                 Ok(message) => {
+                    self.lag = age_of(message.pending_since_ms);
                     if let Some(batch) = self.accept_batch(message.into()) {
                         return Ok(batch);
                     }
@@ -186,12 +202,16 @@ impl Watch {
         let had_received = std::mem::replace(&mut self.has_received, true);
         if has_advanced || had_received {
             self.reconnect = ReconnectBudget::default();
+            self.choice.record_progress();
         }
         self.revision = batch.revision.clone();
         (has_advanced || !batch.events.is_empty()).then_some(batch)
     }
 
     async fn next_message(&mut self) -> Result<wire::WatchResponse, Error> {
+        if self.should_return() {
+            self.close_stream();
+        }
         if self.stream.is_none() {
             self.stream = Some(self.open_stream().await?);
         }
@@ -208,15 +228,53 @@ impl Watch {
         }
     }
 
-    /// Opens a watch stream on the next node of the client's zone.
-    async fn open_stream(&self) -> Result<Streaming<wire::WatchResponse>, Error> {
+    /// Whether the watch has been in another zone for long enough, and the client's own seems to be available.
+    fn should_return(&mut self) -> bool {
+        let Some((_, since)) = self
+            .node
+            .as_mut()
+            .filter(|(node, since)| !node.is_local && since.elapsed() >= AVOIDANCE)
+        else {
+            return false;
+        };
+        *since = Instant::now();
+        let (_, candidates) = self.candidates(&self.inner.routes());
+        candidates
+            .iter()
+            .any(|node| node.is_local && !node.is_suspect)
+    }
+
+    /// Returns the nodes that may serve the watch, in the order of preference.
+    fn candidates<'a>(&self, routes: &'a RoutingTable) -> (Vec<&'a RouteNode>, Vec<Candidate>) {
+        let nodes = routes.candidates(
+            &self.keyspace,
+            None,
+            &self.inner.widest_scope(),
+            self.rotation,
+        );
+        let describe = |node: &&RouteNode| Candidate {
+            name: node.name.clone(),
+            zone: node.zone.clone(),
+            is_local: node.zone == routes.local_zone,
+            is_suspect: node.link.is_suspect(),
+        };
+        let candidates = nodes.iter().map(describe).collect();
+        (nodes, candidates)
+    }
+
+    /// Opens a watch stream on the next node.
+    async fn open_stream(&mut self) -> Result<Streaming<wire::WatchResponse>, Error> {
         let routes = self.inner.routes();
-        let candidates =
-            routes.candidates(&self.keyspace, None, &RoutingScope::Local, self.rotation);
-        let healthy = candidates.iter().find(|node| !node.link.is_suspect());
-        let Some(node) = healthy.or(candidates.first()) else {
+        let (nodes, candidates) = self.candidates(&routes);
+        let index = self.choice.pick(&candidates, Instant::now()).unwrap_or(0);
+        self.node = candidates
+            .into_iter()
+            .nth(index)
+            .map(|node| (node, Instant::now()));
+        let Some(node) = nodes.get(index) else {
             return Err(Error::no_node_in(&routes.local_zone));
         };
+
         let opened = self.open_stream_on(node).await;
         // Mark the node as suspect only if it did not respond. A node that rejects a watch can
         // still serve other requests.
@@ -263,7 +321,7 @@ impl Watch {
             return Ok(());
         }
 
-        self.rotation = self.rotation.wrapping_add(1);
+        let error = self.record_failure(error)?;
         if !self
             .reconnect
             .try_retry(&error, Instant::now(), self.outage_timeout)
@@ -277,4 +335,54 @@ impl Watch {
         sleep(backoff(attempt, rand::random())).await;
         Ok(())
     }
+
+    /// Records the failure of the last attempt. Returns the error for the retry policy, or fails if no zone can continue
+    /// the watch.
+    fn record_failure(&mut self, error: Error) -> Result<Error, Error> {
+        let Some((node, _)) = self
+            .node
+            .take()
+            .filter(|_| error.reason() != reason::WATCH_TOO_SLOW)
+        else {
+            return Ok(error);
+        };
+        let (now, routes) = (Instant::now(), self.inner.routes());
+        let (_, candidates) = self.candidates(&routes);
+
+        let is_rejection = is_permanent(&error)
+            && (!node.is_local || (!self.revision.is_empty() && depends_on_zone(&error)));
+        // All nodes of a zone lack the quorum of a group that spans zones.
+        let is_zone_affected =
+            error.reason() == reason::NO_QUORUM && routes.spans_zones(&self.keyspace);
+        let error = if is_rejection {
+            let message = format!(
+                "zone {} cannot serve the watch, and no other does yet: {}",
+                node.zone,
+                error.message()
+            );
+            self.choice.record_rejection(&node, error, now);
+            Error::unreachable(message)
+        } else {
+            let affected = candidates.iter().filter(|other| {
+                other.name == node.name || (is_zone_affected && other.zone == node.zone)
+            });
+            affected.for_each(|other| self.choice.record_failure(other, now));
+            error
+        };
+
+        let Some(last) = self.choice.final_error(&candidates) else {
+            return Ok(error);
+        };
+        (self.choice, self.reconnect) = Default::default();
+        Err(last.without_effect())
+    }
+}
+
+/// Returns the time since `unix_ms`, or zero if that is 0.
+fn age_of(unix_ms: u64) -> Duration {
+    let at = UNIX_EPOCH
+        .checked_add(Duration::from_millis(unix_ms))
+        .filter(|_| unix_ms > 0);
+    at.and_then(|at| SystemTime::now().duration_since(at).ok())
+        .unwrap_or_default()
 }

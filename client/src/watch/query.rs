@@ -50,7 +50,7 @@ impl WatchQuery {
         }
     }
 
-    /// Resumes after `revision`, which must come from an earlier watch of the same keys in the same
+    /// Resumes after `revision`, which must come from an earlier watch of the same keys, in any
     /// zone.
     #[must_use]
     pub fn after(self, revision: Revision) -> Self {

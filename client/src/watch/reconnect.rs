@@ -49,6 +49,11 @@ impl ReconnectBudget {
     }
 }
 
+/// Whether the node would return `error` again.
+pub(super) fn is_permanent(error: &Error) -> bool {
+    classify_error(error) == RetryClass::Permanent
+}
+
 fn classify_error(error: &Error) -> RetryClass {
     match error.reason() {
         reason::WATCH_TOO_SLOW => RetryClass::Permanent,

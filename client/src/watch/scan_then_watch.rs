@@ -24,11 +24,15 @@ use crate::options::ScanQuery;
 use crate::reason;
 use crate::result_streams::Follow;
 use crate::retry::backoff;
+use crate::routes::RoutingScope;
 use crate::scan::Scan;
 
 /// Maximum number of consecutive times that the scan is restarted because the zone no longer
 /// retains the changes made since it began (`COMPACTED`).
 const RESETS_MAX: u32 = 8;
+
+/// The number of consecutive failures of a page after which the scan starts again, in any zone that is available.
+const SCAN_FAILURES_MAX: u32 = 12;
 
 struct ScanThenWatch {
     client: Client,
@@ -95,13 +99,15 @@ impl ScanThenWatch {
         let mut watch = self
             .client
             .watch(WatchQuery::prefix(self.query.prefix.clone()));
-        watch.next_batch().await?;
+        let first = watch.next_batch().await?;
         // Close the stream during the scan, because a node drops a watch whose events are not
         // consumed for a long time.
         watch.close_stream();
         self.watch = Some(watch);
-        let local_zone = self.client.zone();
-        self.scan = Some(Scan::in_zone(&self.client, self.query.clone(), local_zone));
+        let zone = Some(first.served_by.zone)
+            .filter(|zone| !zone.is_empty())
+            .unwrap_or_else(|| self.client.zone());
+        self.scan = Some(Scan::in_zone(&self.client, self.query.clone(), zone));
         Ok(())
     }
 
@@ -123,7 +129,16 @@ impl ScanThenWatch {
                 self.scan = None;
                 self.pending.push_back(Followed::Ready);
             }
-            Err(error) => self.wait_before_retry(error).await?,
+            Err(error) => {
+                self.wait_before_retry(error).await?;
+                let may_move = self.client.inner().widest_scope() == RoutingScope::AnyZone;
+                if may_move
+                    && self.reconnect.failures() >= SCAN_FAILURES_MAX
+                    && self.resets < RESETS_MAX
+                {
+                    self.reset();
+                }
+            }
         }
         Ok(())
     }

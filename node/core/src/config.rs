@@ -400,6 +400,21 @@ pub struct InjectedBugs {
     pub witness: WitnessBugs,
     /// The bugs in idle groups.
     pub rest: RestBugs,
+    /// The bugs in watches that change their group.
+    pub feed: FeedBugs,
+}
+
+/// The injected bugs in watches that change their group.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct FeedBugs {
+    /// A watcher that changes its zone skips the next write of the zone that it has left.
+    pub move_skips_write: BugSwitch,
+    /// It receives the last write of that zone again.
+    pub move_repeats_write: BugSwitch,
+    /// A successor omits the last entry of each page that it inherits.
+    pub split_drops_entry: BugSwitch,
+    /// A watcher that continues in a successor receives the last write of each zone again.
+    pub split_repeats_write: BugSwitch,
 }
 
 /// The injected bugs in pulses and resting replicas.

@@ -819,3 +819,9 @@ pub const REST_MS_MAX: u64 = 10_000;
 /// The resting replicas that a core ticks per second, until each waits for [`REST_MS_MAX`]. A core with
 /// fewer replicas ticks each once per second.
 pub const RESTING_TICKS_PER_S: u64 = 64;
+
+/// The changes that a successor examines for one page of the history that it inherits.
+pub const INHERITED_PAGE_CHANGES: u64 = 4_096;
+
+/// The size of each writer's records in such a page. A watcher reads a whole page at a time.
+pub const INHERITED_PAGE_BYTES: usize = 256 << 10;

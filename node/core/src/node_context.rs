@@ -12,7 +12,7 @@ use meridian_storage::Engine;
 use crate::api::link_delays::LinkDelays;
 use crate::api::message_relay::PeerRoutes;
 use crate::api::node_condition::{NodeCondition, UnhealthyNodes};
-use crate::api::request::{Read, Request};
+use crate::api::request::{Query, Read, Request};
 use crate::api::write::ProposalWaiter;
 use crate::catalog::feature_level::FeatureLevel;
 use crate::catalog::users::Users;
@@ -306,10 +306,12 @@ impl NodeContext {
     }
 
     /// Returns whether this core would receive `request` if it were sent to `node`. On this node,
-    /// that holds for internal requests to this core's shards, and for all other requests.
+    /// that holds for internal requests and reads of changes in this core's shards, and for all other requests.
     pub(crate) fn is_for_this_core(&self, node: NodeId, request: &Request) -> bool {
         let shard = if let Request::Internal(inner) = request {
             Some(inner.target_shard().1)
+        } else if let Some(Query::Changes(query)) = request.as_read().map(|read| &read.query) {
+            Some(query.group.shard)
         } else {
             None
         };

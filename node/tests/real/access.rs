@@ -65,7 +65,7 @@ const ROWS: &[(&str, &str, &str)] = &[
     ("admin.v1.Usage", "Sizes Top SlowLog", USERS),
     (
         "admin.v1.Usage",
-        "SetMaxSize SetLeaders SetRateLimit RateLimits",
+        "SetMaxSize SetLeaders SetHistory SetRateLimit RateLimits",
         OPERATORS,
     ),
     ("admin.v1.Users", "Whoami", USERS),

@@ -9,6 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use meridian_causal::Dot;
 use meridian_core::api::inputs_outputs::Observation;
 use meridian_core::catalog::Catalog;
 use meridian_core::ids::{GroupId, KeyspaceId};
@@ -29,6 +30,8 @@ pub struct QuorumRecoveryChecker {
     logs: BTreeMap<(GroupId, usize), BTreeMap<u64, u64>>,
     /// The group, index and term of the entry that wrote each key.
     writes: BTreeMap<Bytes, (GroupId, u64, u64)>,
+    /// The key and dot of each write that a survivor has applied.
+    surviving_writes: BTreeSet<(Bytes, Dot)>,
     /// The keyspace ids and the last revision of the catalogs without a recovery.
     old_ids: BTreeSet<KeyspaceId>,
     old_revision: u64,
@@ -76,8 +79,14 @@ impl QuorumRecoveryChecker {
                 log.insert(index, term);
             }
             Observation::Effect {
-                group, index, key, ..
+                group,
+                index,
+                key,
+                dot,
+                ..
             } => {
+                self.surviving_writes
+                    .extend(is_survivor.then(|| (key.clone(), dot)));
                 if let Some(term) = self
                     .logs
                     .get(&(group, node))
@@ -99,6 +108,11 @@ impl QuorumRecoveryChecker {
             | Observation::SyncRead { .. } => {}
         }
         Ok(())
+    }
+
+    /// Returns the key and dot of each write that a survivor has applied.
+    pub const fn surviving_writes(&self) -> &BTreeSet<(Bytes, Dot)> {
+        &self.surviving_writes
     }
 
     /// Records a catalog that a node has published.

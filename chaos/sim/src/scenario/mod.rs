@@ -229,6 +229,12 @@ impl Scenario {
                     ..*options
                 })
             }
+            // A `sync` default keyspace would prevent the retirement of a zone.
+            ScenarioKind::Feed => Self::draw(&RunOptions {
+                kind: ScenarioKind::ZoneLoss,
+                mode: Mode::Async,
+                ..*options
+            }),
             ScenarioKind::Collections => {
                 let mut scenario = Self::draw_ordinary(options);
                 scenario.injected_bugs.tiny_collections = meridian_storage::BugSwitch::ON;

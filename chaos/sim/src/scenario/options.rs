@@ -89,6 +89,8 @@ pub enum ScenarioKind {
     ZoneLoss,
     /// Many shards rest, and then a fault strikes while no request arrives.
     Idle,
+    /// Watchers move between zones, through splits, alters, partitions and the loss of a zone.
+    Feed,
 }
 
 impl ScenarioKind {
@@ -102,6 +104,7 @@ impl ScenarioKind {
             Self::CatchUp => "catch-up",
             Self::ZoneLoss => "zone-loss",
             Self::Idle => "idle",
+            Self::Feed => "feed",
         }
     }
 }

@@ -28,6 +28,7 @@ pub fn unmet_toggles(options: &RunOptions, seeds: u64) -> Vec<&'static str> {
             options.kind,
             ScenarioKind::Disaster
                 | ScenarioKind::CatchUp
+                | ScenarioKind::Feed
                 | ScenarioKind::Idle
                 | ScenarioKind::ZoneLoss
         ) && seeds.any(|seed| occurs(&Scenario::draw(&RunOptions { seed, ..*options })))

@@ -109,12 +109,15 @@ impl WatchClient {
                 self.cursor = None;
                 return Ok(0);
             }
-            WatchResult::NoReplica => return Ok(0),
+            WatchResult::NoReplica | WatchResult::Feed(_) | WatchResult::Inheritance(_) => {
+                return Ok(0);
+            }
         };
         let count = changes.len();
         match query.request {
             ChangesRequest::Position => self.cursor = Some((query.group, through)),
             ChangesRequest::NextPosition(_) => self.has_unread_changes = true,
+            ChangesRequest::Feed(_) | ChangesRequest::Oldest | ChangesRequest::Inheritance(_) => {}
             ChangesRequest::Page { after, .. } => {
                 let events = changes
                     .into_iter()

@@ -17,6 +17,7 @@ mod determinism;
 mod disasters;
 mod disk_full;
 mod disk_replacement;
+mod feed;
 mod guarantees;
 mod idle;
 mod membership;

@@ -24,7 +24,7 @@ use super::confirm;
 use super::control::catalog_survey::CatalogSurvey;
 use super::control::{self, ResendPolicy};
 use crate::app::App;
-use crate::args::{AlterArgs, ConfirmArgs, KeyspaceCommand, PolicyArgs};
+use crate::args::{AlterArgs, ConfirmArgs, KeyspaceCommand, NewKeyspaceArgs, PolicyArgs};
 use crate::exit::{CommandResult, CommandStatus, Failure};
 use crate::{human_format, json};
 
@@ -40,7 +40,7 @@ pub(crate) async fn run(app: &mut App<'_>, command: KeyspaceCommand) -> CommandR
                 shards: options.shards,
                 policy: Some(options.policy.to_wire()),
             };
-            Box::pin(create(app, &admin, request, options.max_size)).await
+            Box::pin(create(app, &admin, request, &options)).await
         }
         KeyspaceCommand::Alter(args) => Box::pin(change(app, &admin, args)).await,
         KeyspaceCommand::Show { name } => {
@@ -79,7 +79,7 @@ pub(crate) async fn run(app: &mut App<'_>, command: KeyspaceCommand) -> CommandR
     }
 }
 
-/// Runs `kv keyspace alter`. A quota and the layout of the leaders each have a call of their own.
+/// Runs `kv keyspace alter`. A quota, the layout of the leaders and the history each have a call of their own.
 async fn change(app: &mut App<'_>, admin: &Admin, args: AlterArgs) -> CommandResult {
     let done = if let Some(max_bytes) = args.max_size {
         sizes::set_quota(app, admin, &args.name, max_bytes).await?;
@@ -87,6 +87,9 @@ async fn change(app: &mut App<'_>, admin: &Admin, args: AlterArgs) -> CommandRes
     } else if let Some(layout) = &args.leaders {
         sizes::set_leaders(app, admin, &args.name, layout).await?;
         "the layout of the leaders was changed"
+    } else if let Some(length) = args.history {
+        sizes::set_history(app, admin, &args.name, length).await?;
+        "the length of the history was changed"
     } else {
         return Box::pin(alter::run(app, admin, args)).await;
     };
@@ -99,7 +102,7 @@ async fn create(
     app: &mut App<'_>,
     admin: &Admin,
     request: wire::KeyspaceCreateRequest,
-    max_bytes: Option<u64>,
+    options: &NewKeyspaceArgs,
 ) -> CommandResult {
     let created = control::change(admin, ResendPolicy::Never, |node| {
         let request = request.clone();
@@ -109,24 +112,31 @@ async fn create(
     control::await_propagation(app, admin).await;
 
     if let Some(keyspace) = &created {
-        set_initial_quota(app, admin, &keyspace.name, max_bytes).await?;
+        Box::pin(set_initial_limits(app, admin, &keyspace.name, options)).await?;
     }
     show(app, created.as_slice())?;
     Ok(CommandStatus::Success)
 }
 
-/// Sets the quota, if one is given, of a keyspace that the command has just created.
-pub(crate) async fn set_initial_quota(
+/// Sets the quota and the history, if they are given, of a keyspace that the command has just created.
+pub(crate) async fn set_initial_limits(
     app: &mut App<'_>,
     admin: &Admin,
     name: &str,
-    max_bytes: Option<u64>,
+    options: &NewKeyspaceArgs,
 ) -> Result<(), Failure> {
-    let Some(max_bytes) = max_bytes else {
-        return Ok(());
-    };
-    let limited = sizes::set_quota(app, admin, name, max_bytes).await;
-    limited.map_err(|failure| failure.after_change("the keyspace was created"))
+    let after_creation = |failure: Failure| failure.after_change("the keyspace was created");
+    if let Some(max_bytes) = options.max_size {
+        sizes::set_quota(app, admin, name, max_bytes)
+            .await
+            .map_err(after_creation)?;
+    }
+    if let Some(length) = options.history {
+        sizes::set_history(app, admin, name, length)
+            .await
+            .map_err(after_creation)?;
+    }
+    Ok(())
 }
 
 async fn show_one(app: &mut App<'_>, admin: &Admin, name: &str) -> CommandResult {
@@ -264,6 +274,7 @@ pub(crate) async fn failover(
         shards: None,
         max_size: None,
         leaders: None,
+        history: None,
         cancel: false,
         no_wait: false,
         wait,

@@ -1,5 +1,8 @@
-//! Prints keyspaces with their sizes, and sets size quotas.
+//! Prints keyspaces with their sizes, and sets the options that are reported with them.
 
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use az::SaturatingAs;
 use meridian_client::Admin;
 use meridian_client::proto::admin::v1 as wire;
 use serde_json::{Value, json};
@@ -48,6 +51,27 @@ pub(super) async fn set_leaders(
     Ok(())
 }
 
+pub(super) async fn set_history(
+    app: &mut App<'_>,
+    admin: &Admin,
+    name: &str,
+    length: Duration,
+) -> Result<(), Failure> {
+    let history_ms = length.as_micros().div_ceil(1_000).saturating_as();
+    let change = control::change(admin, ResendPolicy::Safe, |node| async move {
+        let keyspace = name.to_owned();
+        node.keyspace_history(wire::HistoryRequest {
+            keyspace,
+            history_ms,
+        })
+        .await
+    });
+    Box::pin(change).await?;
+
+    control::await_propagation(app, admin).await;
+    Ok(())
+}
+
 pub(super) async fn show(
     app: &mut App<'_>,
     admin: &Admin,
@@ -79,6 +103,7 @@ pub(super) async fn show(
             "size",
             "backlog",
             "tombstones",
+            "history",
             "options",
         ];
         app.out.line(&human_format::table(header, &rows))?;
@@ -86,7 +111,7 @@ pub(super) async fn show(
     Ok(CommandStatus::Success)
 }
 
-fn to_row(keyspace: &wire::Keyspace, size: Option<&wire::KeyspaceSize>) -> [String; 8] {
+fn to_row(keyspace: &wire::Keyspace, size: Option<&wire::KeyspaceSize>) -> [String; 9] {
     let cell =
         |format: fn(&wire::KeyspaceSize) -> String| size.map_or_else(|| "?".to_owned(), format);
     [
@@ -97,6 +122,7 @@ fn to_row(keyspace: &wire::Keyspace, size: Option<&wire::KeyspaceSize>) -> [Stri
         cell(format_size),
         cell(|size| human_format::bytes(size.backlog_bytes)),
         cell(|size| size.tombstones.to_string()),
+        cell(format_history),
         format_options(keyspace, size),
     ]
 }
@@ -113,9 +139,28 @@ fn format_options(keyspace: &wire::Keyspace, size: Option<&wire::KeyspaceSize>) 
         },
     );
     let options = super::options::format_options(keyspace);
-    format!("{options} {}", leaders.unwrap_or_default())
-        .trim()
-        .to_owned()
+    let history = size
+        .filter(|size| size.history_ms > 0)
+        .map(|size| format!("--history {}", human_format::duration(size.history_ms)));
+    let all: Vec<String> = [Some(options), history, leaders]
+        .into_iter()
+        .flatten()
+        .collect();
+    all.join(" ").trim().to_owned()
+}
+
+/// Formats how far back the history reaches.
+fn format_history(size: &wire::KeyspaceSize) -> String {
+    match size.history_since_ms {
+        None => "?".to_owned(),
+        Some(0) => "all".to_owned(),
+        Some(since_ms) => {
+            let now = SystemTime::now()
+                .duration_since(UNIX_EPOCH)
+                .unwrap_or_default();
+            human_format::age(now.saturating_sub(Duration::from_millis(since_ms)))
+        }
+    }
 }
 
 fn format_size(size: &wire::KeyspaceSize) -> String {
@@ -140,6 +185,8 @@ fn to_json(keyspace: &wire::Keyspace, size: Option<&wire::KeyspaceSize>) -> Valu
             let leaders = json!({"layout": size.leaders, "busy_zones": size.busy_zones});
             fields.insert("leaders".to_owned(), leaders);
         }
+        let history = json!({"length_ms": size.history_ms, "since_ms": size.history_since_ms});
+        fields.insert("history".to_owned(), history);
         let size = json!({
             "keys": size.keys,
             "bytes": size.bytes,

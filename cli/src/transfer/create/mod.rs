@@ -38,7 +38,7 @@ use crate::args::{ImportArgs, NewKeyspaceArgs};
 use crate::backup::{
     HiddenKeyspace, KeyspaceLoader, LoadOptions, TargetCluster, TtlPolicy, report_pauses,
 };
-use crate::commands::keyspaces::{await_keyspace, set_initial_quota};
+use crate::commands::keyspaces::{await_keyspace, set_initial_limits};
 use crate::commands::signals::SignalListener;
 use crate::exit::{CommandResult, CommandStatus, Failure};
 use crate::human_format;
@@ -129,7 +129,7 @@ impl FirstImport {
 
         let admin = target.client.admin();
         await_keyspace(app, &admin, &name).await;
-        Box::pin(set_initial_quota(app, &admin, &name, options.max_size)).await?;
+        Box::pin(set_initial_limits(app, &admin, &name, options)).await?;
         report(app.out, &name, &stats, keys)
     }
 }

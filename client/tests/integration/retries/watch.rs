@@ -26,7 +26,7 @@ fn message(values: &[&'static str], revision: &'static str) -> Result<kv::WatchR
     Ok(kv::WatchResponse {
         events: values.iter().map(event).collect(),
         revision: revision.into(),
-        served_by: None,
+        ..kv::WatchResponse::default()
     })
 }
 

@@ -279,6 +279,8 @@ fn read_result_size(result: &ReadResult) -> usize {
             let keys = invalidation.keys.iter().flatten();
             keys.map(Bytes::len).sum::<usize>() + OVERHEAD
         }
+        ReadResult::Changes(WatchResult::Feed(page)) => page.size_bytes() + OVERHEAD,
+        ReadResult::Changes(WatchResult::Inheritance(page)) => page.encoded_bytes() + OVERHEAD,
         ReadResult::Changes(WatchResult::Page { changes, .. }) => {
             let sizes = changes
                 .iter()

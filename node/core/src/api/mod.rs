@@ -9,6 +9,7 @@ pub mod catch_up;
 pub mod core_routing;
 pub mod disk_speed;
 pub mod fast_path;
+pub mod feed;
 pub mod field_selection;
 pub mod growth;
 pub mod inputs_outputs;

@@ -244,6 +244,9 @@ impl FeatureLevel {
     /// Pulses replace the heartbeats of idle groups, and idle subscriptions last. Same level as `TTL_CHANGES`.
     pub const PULSES: Self = Self::TTL_CHANGES;
 
+    /// Watch revisions are valid in every zone, and a successor inherits the history. Same level as `TTL_CHANGES`.
+    pub const CHANGE_FEED: Self = Self::TTL_CHANGES;
+
     /// The newest level that this release supports.
     pub const NEWEST: Self = Self::TTL_CHANGES;
 

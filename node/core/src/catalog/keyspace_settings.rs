@@ -24,6 +24,8 @@ pub struct KeyspaceSettings {
     pub read_leases: Option<ReadLeases>,
     /// Where lists may be popped, in `async` mode.
     pub pops: Option<PopPolicy>,
+    /// The time for which shards keep their changes for watchers, in addition to `watch_bytes`.
+    pub history_ms: Option<u64>,
 }
 
 impl KeyspaceSettings {
@@ -43,6 +45,7 @@ impl KeyspaceSettings {
             conflicts: merge(self.conflicts, change.conflicts),
             read_leases: merge(self.read_leases, change.read_leases),
             pops: merge(self.pops, change.pops),
+            history_ms: merge(self.history_ms, change.history_ms),
         }
     }
 
@@ -52,11 +55,13 @@ impl KeyspaceSettings {
             conflicts,
             read_leases,
             pops,
+            history_ms,
         } = self;
         let levels = [
             conflicts.map(|_| FeatureLevel::COUNTERS),
             read_leases.map(|_| FeatureLevel::WAN),
             pops.map(|_| FeatureLevel::WAN),
+            history_ms.map(|_| FeatureLevel::CHANGE_FEED),
         ];
         levels.into_iter().flatten().max().unwrap_or_default()
     }

@@ -446,7 +446,7 @@ fn mark_steps(command: &Command) {
             Op::Degrade { .. } => Mark::ZonesDegraded,
             Op::Seal { .. } | Op::SealKeepingLeases { .. } => Mark::ShardSealed,
             Op::Unseal { .. } => Mark::ShardUnsealed,
-            Op::Adopt(_) => Mark::HandoverAdopted,
+            Op::Adopt(_) | Op::Inherit(_) => Mark::HandoverAdopted,
             Op::SetPromotionBase { .. } => Mark::PromotionBaseSet,
             Op::Fence { .. } => Mark::ZoneFenced,
             _ => continue,

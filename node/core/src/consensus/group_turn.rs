@@ -485,6 +485,8 @@ fn op_waiter(op: &Op) -> Option<ProposalWaiter> {
         | Op::Fence { .. }
         | Op::SealKeepingLeases { .. }
         | Op::Adopt(_)
+        | Op::Inherit(_)
+        | Op::DropInheritance
         | Op::ForgetDecisions { .. } => None,
         Op::Transact(op) => Some(op.waiter),
         Op::Prepare(op) | Op::PrepareBranches(op, _) => Some(op.waiter),

@@ -44,6 +44,7 @@ pub(super) fn apply(
 fn depends_on_policy(settings: KeyspaceSettings) -> bool {
     let others = KeyspaceSettings {
         conflicts: None,
+        history_ms: None,
         ..settings
     };
     !others.is_empty()

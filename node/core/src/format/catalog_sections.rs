@@ -25,6 +25,7 @@ const USER_RATES: u16 = 6;
 const DELETED_EPOCH: u16 = 7;
 const PINNED_LEADERS: u16 = 8;
 const BUSY_NODES: u16 = 9;
+const HISTORY_LENGTHS: u16 = 10;
 
 /// The encoded sections of a catalog, by number.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -52,6 +53,10 @@ impl CatalogSections {
             &catalog.lineages.column(|record| record.pinned_leaders),
         );
         sections.insert(BUSY_NODES, &catalog.busy_nodes);
+        sections.insert(
+            HISTORY_LENGTHS,
+            &catalog.lineages.column(|record| record.settings.history_ms),
+        );
         sections
     }
 
@@ -80,6 +85,11 @@ impl CatalogSections {
                         &mut record.pinned_leaders
                     }),
                 BUSY_NODES => catalog.busy_nodes = record::decode_body(bytes)?,
+                HISTORY_LENGTHS => catalog
+                    .lineages
+                    .set_column(record::decode_body(bytes)?, |record| {
+                        &mut record.settings.history_ms
+                    }),
                 unknown => {
                     return Err(RecordError::body(format!(
                         "the catalog has section {unknown}, which a newer release wrote; run that release"

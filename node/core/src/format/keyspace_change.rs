@@ -34,7 +34,18 @@ impl From<KeyspaceChange> for ChangeLayout {
             conflicts,
             read_leases,
             pops,
+            history_ms,
         } = settings;
+        if let Some(history_ms) = history_ms {
+            return Self::Wan(Box::new(WireWanChange::KeyspaceWithHistory {
+                name,
+                leases: read_leases,
+                pops,
+                combined_with: action,
+                conflicts,
+                history_ms,
+            }));
+        }
         let needs_wan_layout = read_leases.is_some() || pops.is_some();
 
         match (action, conflicts) {
@@ -86,7 +97,7 @@ impl From<ConflictPolicyRequest> for KeyspaceChange {
     }
 }
 
-/// The layout of a [`WanChange`], and of a change that sets read leases or a pop policy.
+/// The layout of a [`WanChange`], and of a change that sets read leases, a pop policy or the length of the history.
 #[derive(Serialize, Deserialize)]
 #[serde(rename = "WanChange")]
 pub(crate) enum WireWanChange {
@@ -105,6 +116,14 @@ pub(crate) enum WireWanChange {
         zones: [String; 2],
         bits_per_s: Option<u64>,
     },
+    KeyspaceWithHistory {
+        name: String,
+        leases: Option<ReadLeases>,
+        pops: Option<PopPolicy>,
+        combined_with: Option<KeyspaceAction>,
+        conflicts: Option<ConflictPolicy>,
+        history_ms: u64,
+    },
 }
 
 impl WireWanChange {
@@ -114,6 +133,10 @@ impl WireWanChange {
         on_keyspace: impl FnOnce(KeyspaceChange) -> T,
         on_wan: impl FnOnce(WanChange) -> T,
     ) -> T {
+        let history_ms = match self {
+            Self::KeyspaceWithHistory { history_ms, .. } => Some(history_ms),
+            Self::Keyspace { .. } | Self::Region { .. } | Self::BandwidthCap { .. } => None,
+        };
         match self {
             Self::Keyspace {
                 name,
@@ -121,6 +144,14 @@ impl WireWanChange {
                 pops,
                 combined_with,
                 conflicts,
+            }
+            | Self::KeyspaceWithHistory {
+                name,
+                leases,
+                pops,
+                combined_with,
+                conflicts,
+                ..
             } => on_keyspace(KeyspaceChange {
                 name,
                 action: combined_with,
@@ -128,6 +159,7 @@ impl WireWanChange {
                     conflicts,
                     read_leases: leases,
                     pops,
+                    history_ms,
                 },
             }),
             Self::Region { zones, region } => on_wan(WanChange::Region { zones, region }),

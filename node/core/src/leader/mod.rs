@@ -12,6 +12,7 @@
 //! they outlive a leadership.
 
 pub(crate) mod alter_handover;
+pub(crate) mod inheritance_poll;
 pub(crate) mod lag_throttle;
 pub(crate) mod leases;
 pub(crate) mod read_view_barrier;
@@ -20,6 +21,7 @@ pub(crate) mod zone_acks;
 pub(crate) mod zone_progress;
 
 use alter_handover::HandoverPolls;
+use inheritance_poll::InheritancePoll;
 use lag_throttle::LagThrottle;
 use leases::LeaseTable;
 use leases::succession::FinalDeadlines;
@@ -41,6 +43,7 @@ pub(crate) struct LeaderState {
     pub(crate) decisions: PendingDecisions,
     pub(crate) backpressure: LagThrottle,
     pub(crate) handover_polls: HandoverPolls,
+    pub(crate) inheritance: InheritancePoll,
     pub(crate) zone_acks: ZoneAckWaiters,
 }
 

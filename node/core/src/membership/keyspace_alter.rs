@@ -48,6 +48,14 @@ impl Core {
                 })
         });
         self.send_all_internal(requests);
+        let request = self.with_group(id, |replica, node, _| {
+            replica
+                .leader_state
+                .inheritance
+                .next_request(&replica.group, node)
+        });
+        self.send_all_internal(Vec::from_iter(request));
+
         let mirrors = &self.mirrors;
         let due = self.groups.with_replica(id, |replica| {
             let node = &self.node;

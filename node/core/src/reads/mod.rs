@@ -8,6 +8,9 @@
 //! keyspace's shards.
 
 pub(crate) mod backup_delta;
+pub mod feed;
+pub mod feed_position;
+mod history;
 mod key_count;
 pub(crate) mod levels;
 pub mod merge_scan_pages;

@@ -16,25 +16,24 @@
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
-use meridian_causal::{Content, Incarnation, SiblingDedup, Subkey, parent_key};
+use meridian_causal::{Incarnation, parent_key};
 use meridian_storage::Read;
 
-use super::watch_event::to_key_changes;
+use super::feed;
+use super::watch_event::{EventFilter, expiry_change, to_key_changes, write_change};
 pub use crate::api::cache_invalidation::ChangePosition;
 use crate::api::watch::{ChangesQuery, ChangesRequest};
 pub use crate::api::watch::{WatchPageLimits, WatchResult, WatchSelection, WatchedChange};
-use crate::catalog::conflict_policy::ConflictPolicy;
 use crate::consensus::log::GroupLog;
 use crate::error::Error;
 use crate::ids::GroupId;
 use crate::shard::load_meta;
 use crate::shard::records::key_reader::LogicalKeyReader;
-use crate::shard::records::versions;
 use crate::shard::replication::outbox;
 use crate::store::keys::{LocalChangeKey, OutboxKey, ShardMetaKey, ShardPrefix, corruption_error};
 use crate::store::meta::ShardMeta;
 
-fn low_bits(incarnation: Incarnation) -> u32 {
+pub(super) fn low_bits(incarnation: Incarnation) -> u32 {
     let [.., a, b, c, d] = incarnation.raw().to_be_bytes();
     u32::from_be_bytes([a, b, c, d])
 }
@@ -64,12 +63,24 @@ pub(super) fn head_position(meta: &ShardMeta) -> ChangePosition {
 /// Executes a watch's query against a snapshot of the store. A position is returned as an empty
 /// page that ends there.
 pub fn serve_query(read: &dyn Read, query: &ChangesQuery) -> Result<WatchResult, Error> {
+    let group = query.group;
+    let with_meta = |serve: &dyn Fn(&ShardMeta) -> Result<WatchResult, Error>| {
+        load_complete_meta(read, group)?.map_or(Ok(WatchResult::NoReplica), |meta| serve(&meta))
+    };
+
     match &query.request {
         ChangesRequest::Page {
             after,
             selection,
             limits,
         } => read_page(read, query.group, *after, selection, *limits),
+        ChangesRequest::Feed(request) => {
+            with_meta(&|meta| feed::read_events(read, group, meta, request))
+        }
+        ChangesRequest::Oldest => with_meta(&|meta| feed::read_oldest(read, group, meta)),
+        ChangesRequest::Inheritance(request) => {
+            with_meta(&|meta| feed::read_inheritance(read, group, meta, request))
+        }
         ChangesRequest::Position | ChangesRequest::NextPosition(_) => {
             let position = current_position(read, query.group)?;
             Ok(
@@ -113,8 +124,7 @@ pub fn read_page(
     }
     let window = ChangeWindow {
         place: group.into(),
-        incarnation: meta.incarnation,
-        policy: meta.conflict_policy,
+        filter: EventFilter::new(group, &meta),
         selection,
         limits,
         after: after.change,
@@ -134,9 +144,7 @@ pub fn read_page(
 /// Collects the changes in a range of change numbers for one page.
 struct ChangeWindow<'q> {
     place: ShardPrefix,
-    /// The incarnation of the shard's own writes.
-    incarnation: Incarnation,
-    policy: ConflictPolicy,
+    filter: EventFilter,
     selection: &'q WatchSelection,
     limits: WatchPageLimits,
     /// The change number after which the window starts.
@@ -168,7 +176,7 @@ impl ChangeWindow<'_> {
         self.add_expirations(read)?;
         let (reader, policy, bytes) = (
             LogicalKeyReader::as_logged(read, self.place),
-            self.policy,
+            meta.conflict_policy,
             self.limits.bytes,
         );
         let (changes, through) = self.finish(group)?;
@@ -195,81 +203,14 @@ impl ChangeWindow<'_> {
             let watched =
                 !effect.is_placeholder() && window.selection.covers(parent_key(&effect.key));
             let dot = OutboxKey::dot(stored)?;
-            let change = watched.then(|| WatchedChange {
-                number: frame.change,
-                key: effect.key,
-                content: effect.content,
-                dot,
-                written_at: effect.written_at,
-                expires_at_ms: effect.expires_at_ms,
-                transaction: effect.transaction,
-                expired: false,
-            });
+            let change = watched.then(|| write_change(frame.change, dot, effect));
             let change = match change {
-                Some(change) => window.visible_change(read, change)?,
+                Some(change) => window.filter.visible_change(read, change)?,
                 None => None,
             };
             window.found.insert(frame.change, change);
             Ok(ControlFlow::Continue(()))
         })
-    }
-
-    /// Returns the event that a watcher should get for `change`, if any, so that watchers see the
-    /// same value as reads.
-    ///
-    /// With last-writer-wins, a version that loses to a newer sibling produces no event. If a
-    /// change only removed a sibling, the winning version is sent again, for watchers that received
-    /// the loser first.
-    fn visible_change(
-        &self,
-        read: &dyn Read,
-        change: WatchedChange,
-    ) -> Result<Option<WatchedChange>, Error> {
-        if let Some(targets) = change.content.ttl_targets() {
-            let content = Content::Value(targets.value.clone());
-            let is_visible = self.has_changed_ttl(read, &change)?;
-            return Ok(is_visible.then_some(WatchedChange { content, ..change }));
-        }
-
-        let has_content = change.content != Content::Nothing;
-        if !self.policy.is_lww() || Subkey::parse(&change.key).is_some() {
-            return Ok(Some(change).filter(|_| has_content));
-        }
-        let set = versions::load(read, self.place, &change.key)?;
-        if has_content {
-            let is_loser = set
-                .all_lww_losers(SiblingDedup::Value)
-                .contains(&change.dot);
-            return Ok(Some(change).filter(|_| !is_loser));
-        }
-        let winner = set.lww_view(SiblingDedup::Value);
-        let versions = winner.versions_by(SiblingDedup::Value);
-        let version = versions.iter().find(|version| version.is_live());
-        let newest = version.and_then(|version| Some((version.value()?, version.newest()?)));
-        Ok(newest.map(|(value, newest)| WatchedChange {
-            content: Content::Value(value),
-            dot: newest.dot,
-            written_at: newest.written_at,
-            expires_at_ms: newest.expires_at_ms,
-            transaction: newest.transaction,
-            ..change
-        }))
-    }
-
-    /// Returns whether a TTL change has had an effect that watchers must see. One from another zone has
-    /// none if its versions were already replaced here, and its event would then restore an old value.
-    fn has_changed_ttl(&self, read: &dyn Read, change: &WatchedChange) -> Result<bool, Error> {
-        if change.dot.incarnation == self.incarnation {
-            return Ok(true);
-        }
-
-        let set = versions::load(read, self.place, &change.key)?;
-        let visible = self.policy.without_losers(&set);
-        let mut values = visible
-            .siblings()
-            .iter()
-            .filter(|one| one.content.value().is_some());
-        Ok(values.any(|sibling| sibling.dots().any(|dot| dot == change.dot)))
     }
 
     /// Adds the expirations that lie within the window.
@@ -283,18 +224,9 @@ impl ChangeWindow<'_> {
             }
             let (header, expiry) = LocalChangeKey::decode_record(stored, record)?;
             let watched = window.selection.covers(parent_key(&expiry.key));
-            let change = watched.then(|| WatchedChange {
-                number,
-                key: expiry.key,
-                content: Content::Tombstone,
-                dot: expiry.dot,
-                written_at: header.hlc,
-                expires_at_ms: None,
-                transaction: None,
-                expired: true,
-            });
+            let change = watched.then(|| expiry_change(number, header, expiry));
             let change = match change {
-                Some(change) => window.visible_change(read, change)?,
+                Some(change) => window.filter.visible_change(read, change)?,
                 None => None,
             };
             window.found.insert(number, change);

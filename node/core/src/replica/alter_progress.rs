@@ -14,6 +14,7 @@ use crate::catalog::{GroupReport, Keyspace, KeyspaceReplacement};
 use crate::consensus::{Group, Proposer};
 use crate::ids::{KeyspaceId, ShardId};
 use crate::leader::alter_handover::{HandoverPolls, is_handover_complete};
+use crate::leader::inheritance_poll::has_inherited;
 use crate::log::command::Op;
 use crate::node_context::NodeContext;
 use crate::replication::Replicator;
@@ -145,6 +146,7 @@ impl AlterProgress {
             is_unreported
                 && self.is_keeping_up(proposer.group(), replication, node, predecessor.id)?
                 && polls.is_handover_caught_up(proposer.group(), node)
+                && node.ok_or_report(has_inherited(proposer.group(), node))?
         };
         (is_unreported && is_filled).then(|| self.filled_report(proposer.group(), node))?
     }

@@ -7,6 +7,7 @@ use super::groups::Groups;
 use crate::consensus::Group;
 use crate::ids::GroupId;
 use crate::node_context::NodeContext;
+use crate::replication::history_retention;
 
 /// Returns the disk space that each group may currently use for members and zones that are behind.
 /// A group that uses any stays awake.
@@ -24,7 +25,12 @@ pub(crate) fn bytes_per_group(groups: &Groups, awake: &[GroupId], node: &NodeCon
 /// Returns the part of the budget that a group uses.
 pub(super) fn used_bytes(group: &Group, node: &NodeContext) -> u64 {
     let outbox_bytes = group.shard().map_or(0, |shard| shard.meta().outbox_bytes);
-    let outbox_excess = outbox_bytes.saturating_sub(node.config.bounds.outbox_bytes_max);
+    let mut outbox_excess = outbox_bytes.saturating_sub(node.config.bounds.outbox_bytes_max);
+    if outbox_excess > 0 {
+        let history_bytes =
+            history_retention::share_bytes(&node.catalog, &node.config, group.id.keyspace);
+        outbox_excess = outbox_excess.saturating_sub(history_bytes);
+    }
     outbox_excess.saturating_add(group.log().spilled_bytes())
 }
 

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use meridian_causal::{Incarnation, VersionVector};
 
 use super::ReplicationContext;
+use super::history_retention::HistoryRetention;
 use super::outbox_limit::OutboxOverflow;
 use super::peer_vectors::PeerVectors;
 use super::sender::EffectSender;
@@ -31,7 +32,6 @@ use crate::shard::cleanup::lww_losers::LoserScanParams;
 use crate::shard::cleanup::tombstone_gc::{GcHorizon, GcReport, StabilityTracker};
 use crate::shard::op_ids::OpIdEvictionLimits;
 use crate::shard::replication::backlog::BacklogReader;
-use crate::shard::replication::outbox;
 use crate::shard::{Shard, op_ids};
 
 /// When the outbox exceeds its size limit, it is truncated to the newer half of each writer's
@@ -76,6 +76,16 @@ fn evict_op_ids(
         proposer.enqueue(op);
     }
     plan.has_more
+}
+
+fn drop_excess_inheritance(proposer: &mut Proposer<'_>, context: &mut ReplicationContext<'_>) {
+    let retention = HistoryRetention::of(proposer.group(), context);
+    let exceeds = proposer
+        .shard()
+        .map(|shard| retention.exceeds_inherited(context.engine, shard.meta()));
+    if exceeds.and_then(|exceeds| context.out.ok_or_report(exceeds)) == Some(true) {
+        proposer.enqueue(Op::DropInheritance);
+    }
 }
 
 /// Returns whether the group's keyspace replaced a keyspace that had itself replaced another one,
@@ -152,6 +162,8 @@ impl GarbageCollector {
         ) {
             proposer.enqueue(op);
         }
+        drop_excess_inheritance(proposer, context);
+
         let keyspace = context.catalog.keyspaces.get(&proposer.id().keyspace);
         if keyspace.is_some_and(|keyspace| keyspace.restore_target().is_some()) {
             // During a restore, a tombstone may arrive before an older version that was its
@@ -357,9 +369,10 @@ fn outbox_trim_point(
     context: &mut ReplicationContext<'_>,
 ) -> Option<VersionVector> {
     let meta = group.shard()?.meta();
-    let bounds = &context.config.bounds;
-    let overflow = OutboxOverflow::of(group, meta.outbox_bytes, context);
-    let unwatched = outbox::watch_trim_limit(context.engine, meta, group.id, bounds.watch_bytes);
+    let retention = HistoryRetention::of(group, context);
+    let backlog_bytes = meta.outbox_bytes.saturating_sub(retention.share_bytes);
+    let overflow = OutboxOverflow::of(group, backlog_bytes, context);
+    let unwatched = retention.trim_limit(context.engine, meta);
     let unwatched = context.out.ok_or_report(unwatched)?;
     let mut through = VersionVector::default();
     for (incarnation, received) in meta.received.iter() {

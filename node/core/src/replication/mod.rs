@@ -36,6 +36,7 @@ mod backup_restore;
 mod context;
 mod disk_loss_rebuild;
 mod gc;
+pub(crate) mod history_retention;
 mod outbox_limit;
 mod peer_vectors;
 mod premature_ttl_repair;

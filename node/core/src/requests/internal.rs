@@ -423,6 +423,12 @@ impl Core {
                     polls.receive_handover_page(proposer, node, *request, result);
                 });
             }
+            InternalWait::Inheritance(successor) => {
+                self.with_group(successor, |replica, node, _| {
+                    let poll = &mut replica.leader_state.inheritance;
+                    poll.receive_page(&mut replica.group.proposer(), node, result);
+                });
+            }
             InternalWait::Mirror { keyspace, call } => {
                 let (mirrors, node) = (&mut self.mirrors, &self.node);
                 let calls =

@@ -49,17 +49,18 @@ impl Applier<'_, '_, '_> {
             return Ok(());
         }
         let floor = self.next_change_number();
-        self.compact_changes(floor)
+        self.compact_changes(floor, self.header.hlc.wall_ms())
     }
 
     /// Discards the history that watchers can read up to and including change number `through`,
     /// because that change is no longer stored. Raises `changes_floor` and deletes the records of
-    /// local changes (expiries) up to it.
-    pub(super) fn compact_changes(&mut self, through: u64) -> Result<(), Error> {
+    /// local changes (expiries) up to it. `logged_ms` is the time at which that change was logged.
+    pub(super) fn compact_changes(&mut self, through: u64, logged_ms: u64) -> Result<(), Error> {
         if through <= self.meta.changes_floor {
             return Ok(());
         }
         self.meta.changes_floor = through;
+        self.restart_history(Some(logged_ms))?;
         let (from, to) = LocalChangeKey::range(self.prefix, 0, through);
         let mut has_records = false;
         self.work.scan(&from, &to, &mut |_, _| {

@@ -45,6 +45,7 @@ mod applier;
 #[cfg(any(test, feature = "injected-bugs"))]
 mod audit;
 mod change_sequence;
+mod inherited_history;
 mod maps;
 mod op_id_import;
 mod op_id_index;
@@ -327,6 +328,8 @@ impl Applier<'_, '_, '_> {
             Op::Seal { round } => self.seal(*round)?,
             Op::SealKeepingLeases { round } => self.seal_keeping_leases(*round),
             Op::Adopt(op) => self.adopt_page(op)?,
+            Op::Inherit(page) => self.inherit_page(page)?,
+            Op::DropInheritance => self.restart_history(None)?,
             Op::Unseal { revision } => self.unseal(*revision),
             Op::SetPromotionBase { base } => self.set_promotion_base(base),
             Op::RaiseLevel { level } => self.raise_feature_level(level.check_supported()?)?,

@@ -123,6 +123,8 @@ pub(crate) enum InternalWait {
     /// A page of the leases and op ids that the given group copies from an old group that it
     /// replaces in a keyspace alter.
     Handover(GroupId, Box<HandoverRequest>),
+    /// A page of the history that the given group inherits in such an alter.
+    Inheritance(GroupId),
     /// The response to a call that the mirroring of a keyspace requires.
     Mirror {
         keyspace: KeyspaceId,

@@ -300,6 +300,7 @@ impl WaitReason {
                 | InternalWait::StalenessProbe(_)
                 | InternalWait::ZoneRead(_)
                 | InternalWait::Handover(..)
+                | InternalWait::Inheritance(_)
                 | InternalWait::Mirror { .. },
             ) => Error::DeadlineExceeded {
                 effect: EffectStatus::None,

@@ -24,6 +24,7 @@ pub(crate) fn settings_from_wire(
         conflicts: conflicts_from_wire(current, Some(policy))?,
         read_leases: leases_from_wire(&policy.read_leases)?,
         pops: pops_from_wire(catalog, &policy.pops)?,
+        history_ms: None,
     })
 }
 

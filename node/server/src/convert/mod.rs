@@ -15,6 +15,7 @@
 pub(crate) mod backups;
 pub(crate) mod clocks;
 pub mod cluster_file;
+pub(crate) mod feed_revisions;
 pub(crate) mod keyspace_policy;
 pub(crate) mod keyspace_settings;
 pub(crate) mod leader_layout;

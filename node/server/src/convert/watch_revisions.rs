@@ -1,12 +1,13 @@
 //! Watch revisions: resume tokens that record a watcher's position in the changes of each shard.
 //!
 //! A token is opaque and authenticated. It consists of a version byte, a 16-byte keyed BLAKE3 MAC,
-//! and the postcard encoding of a [`RevisionPayload`].
+//! and the postcard encoding of a [`RevisionPayload`] (version 2) or of a `feed_revisions::FeedPayload` (version 3).
 
 use bytes::Bytes;
 use meridian_causal::ZoneId;
 use meridian_core::ids::{KeyspaceId, ShardId};
 use meridian_core::reads::watch::ChangePosition;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -43,14 +44,27 @@ pub(crate) fn seal(scope: &RequestScope<'_>, zone: ZoneId, positions: &ShardPosi
         lineage: scope.keyspace.lineage.0,
         shards: positions.iter().map(entry).collect(),
     };
-    // Serializing this type into memory cannot fail. If it did, the resulting token would be
-    // rejected by `open`.
-    let body = postcard::to_allocvec(&revision).unwrap_or_default();
+    seal_payload(scope, TOKEN_VERSION, &revision)
+}
+
+pub(super) fn seal_payload(
+    scope: &RequestScope<'_>,
+    version: u8,
+    payload: &impl Serialize,
+) -> Bytes {
+    // Serializing into memory cannot fail. If it did, the resulting token would be rejected.
+    let body = postcard::to_allocvec(payload).unwrap_or_default();
     let mut token = Vec::with_capacity(1 + MAC_BYTES + body.len());
-    token.push(TOKEN_VERSION);
-    token.extend_from_slice(&compute_mac(scope, &body));
+    token.push(version);
+    token.extend_from_slice(&compute_mac(scope, version, &body));
     token.extend_from_slice(&body);
     token.into()
+}
+
+/// Returns the zone in which a token of version 2 was issued.
+pub(super) fn issuing_zone(scope: &RequestScope<'_>, token: &[u8]) -> Result<ZoneId, ApiError> {
+    verify_and_decode::<RevisionPayload>(scope, TOKEN_VERSION, token)
+        .map(|revision| ZoneId(revision.zone))
 }
 
 /// Verifies a watch's resume token, and returns the watcher's position in each of `shards`. Fails
@@ -61,16 +75,14 @@ pub(crate) fn open(
     token: &[u8],
     shards: impl IntoIterator<Item = ShardId>,
 ) -> Result<ShardPositions, ApiError> {
-    let revision = verify_and_decode(scope, token)?;
+    let revision: RevisionPayload = verify_and_decode(scope, TOKEN_VERSION, token)?;
     if revision.zone != zone.0 {
         return Err(bad_token(
             "the watch revision was issued in another zone and is valid only there",
         ));
     }
     if KeyspaceId(revision.lineage) != scope.keyspace.lineage {
-        return Err(bad_token(
-            "the watch revision was issued for another keyspace",
-        ));
+        return Err(other_keyspace());
     }
     if KeyspaceId(revision.keyspace) != scope.keyspace.id {
         // The keyspace was altered after the token was issued. It has new groups, which number
@@ -89,23 +101,33 @@ pub(crate) fn open(
     let in_token: ShardPositions = revision.shards.into_iter().map(entry).collect();
     let lookup = |shard| in_token.get(&shard).map(|position| (shard, *position));
     let found: Option<ShardPositions> = shards.into_iter().map(lookup).collect();
-    found.ok_or_else(|| {
-        bad_token(
-            "cannot resume the watch: the revision was issued for a watch on other keys and does not cover all the \
-             keys of this watch",
-        )
-    })
+    found.ok_or_else(other_keys)
 }
 
-fn verify_and_decode(scope: &RequestScope<'_>, token: &[u8]) -> Result<RevisionPayload, ApiError> {
+pub(super) fn other_keyspace() -> ApiError {
+    bad_token("the watch revision was issued for another keyspace")
+}
+
+pub(super) fn other_keys() -> ApiError {
+    bad_token(
+        "cannot resume the watch: the revision was issued for a watch on other keys and does not cover all the keys of \
+         this watch",
+    )
+}
+
+pub(super) fn verify_and_decode<T: DeserializeOwned>(
+    scope: &RequestScope<'_>,
+    expected_version: u8,
+    token: &[u8],
+) -> Result<T, ApiError> {
     let not_issued_here = || bad_token("the watch revision was not issued by this cluster");
     let (version, rest) = token.split_first().ok_or_else(not_issued_here)?;
     let (claimed, body) = rest
         .split_first_chunk::<MAC_BYTES>()
         .ok_or_else(not_issued_here)?;
     // Compare the MACs as `blake3::Hash` values, whose comparison takes constant time.
-    let is_authentic = blake3::hash(claimed) == blake3::hash(&compute_mac(scope, body));
-    if *version != TOKEN_VERSION || !is_authentic {
+    let is_authentic = blake3::hash(claimed) == blake3::hash(&compute_mac(scope, *version, body));
+    if *version != expected_version || !is_authentic {
         return Err(not_issued_here());
     }
     match postcard::from_bytes(body) {
@@ -114,9 +136,12 @@ fn verify_and_decode(scope: &RequestScope<'_>, token: &[u8]) -> Result<RevisionP
     }
 }
 
-fn compute_mac(scope: &RequestScope<'_>, body: &[u8]) -> [u8; MAC_BYTES] {
+fn compute_mac(scope: &RequestScope<'_>, version: u8, body: &[u8]) -> [u8; MAC_BYTES] {
     let mut hasher = blake3::Hasher::new_keyed(&scope.catalog.token_key);
     hasher.update(DOMAIN);
+    if version != TOKEN_VERSION {
+        hasher.update(&[version]);
+    }
     hasher.update(&scope.catalog.cluster_id.to_be_bytes());
     hasher.update(body);
     let mut mac = [0; MAC_BYTES];

@@ -9,7 +9,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering, fence};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering, fence};
 
 use meridian_core::ids::{GroupId, KeyspaceId, ShardId};
 use parking_lot::{Mutex, RwLock};
@@ -29,6 +29,8 @@ struct WatcherState {
     shards: BTreeSet<ShardId>,
     changed: Mutex<BTreeSet<ShardId>>,
     notify: Notify,
+    /// The time at which the zone logged the oldest change that the watcher has not been sent, or 0.
+    pending_since_ms: AtomicU64,
 }
 
 /// A registered watcher. Dropping this value unregisters it.
@@ -52,18 +54,37 @@ impl ChangeNotifier {
             self.count.fetch_sub(1, Ordering::SeqCst);
             return None;
         }
-        let waker = Arc::new(WatcherState {
-            changed: Mutex::new(shards.clone()),
-            shards,
-            notify: Notify::new(),
-        });
-        let mut wakers = self.wakers.write();
-        wakers.entry(keyspace).or_default().push(Arc::clone(&waker));
+        let waker = self.add(keyspace, shards);
         Some(WatcherRegistration {
             notifier: Arc::clone(self),
             keyspace,
             waker,
         })
+    }
+
+    fn add(&self, keyspace: KeyspaceId, shards: BTreeSet<ShardId>) -> Arc<WatcherState> {
+        let waker = Arc::new(WatcherState {
+            changed: Mutex::new(shards.clone()),
+            shards,
+            notify: Notify::new(),
+            pending_since_ms: AtomicU64::new(0),
+        });
+        self.wakers
+            .write()
+            .entry(keyspace)
+            .or_default()
+            .push(Arc::clone(&waker));
+        waker
+    }
+
+    fn remove(&self, keyspace: KeyspaceId, waker: &Arc<WatcherState>) {
+        let mut wakers = self.wakers.write();
+        if let Some(registered) = wakers.get_mut(&keyspace) {
+            registered.retain(|other| !Arc::ptr_eq(other, waker));
+            if registered.is_empty() {
+                wakers.remove(&keyspace);
+            }
+        }
     }
 
     /// Wakes the watchers of the shards whose Raft groups are listed in `groups`. The changes must
@@ -81,6 +102,20 @@ impl ChangeNotifier {
                 waker.wake(group.shard);
             }
         }
+    }
+
+    /// Returns the lag of the slowest watcher of each watched keyspace, in milliseconds.
+    pub(crate) fn lags_ms(&self, now_ms: u64) -> Vec<(KeyspaceId, u64)> {
+        let lag =
+            |watcher: &Arc<WatcherState>| match watcher.pending_since_ms.load(Ordering::Relaxed) {
+                0 => 0,
+                since_ms => now_ms.saturating_sub(since_ms),
+            };
+        let wakers = self.wakers.read();
+        let slowest = wakers
+            .iter()
+            .map(|(keyspace, watchers)| (*keyspace, watchers.iter().map(lag).max().unwrap_or(0)));
+        slowest.collect()
     }
 
     /// Wakes every watcher for all of its shards, because a new catalog may have moved their
@@ -105,6 +140,19 @@ impl WatcherState {
 }
 
 impl WatcherRegistration {
+    /// Registers the watcher for the `shards` of another keyspace instead, and marks them as changed.
+    pub(crate) fn move_to(&mut self, keyspace: KeyspaceId, shards: BTreeSet<ShardId>) {
+        self.notifier.remove(self.keyspace, &self.waker);
+        (self.keyspace, self.waker) = (keyspace, self.notifier.add(keyspace, shards));
+    }
+
+    /// Records the time at which the zone logged the oldest change that the watcher has not been sent.
+    pub(crate) fn set_pending_since(&self, since_ms: Option<u64>) {
+        self.waker
+            .pending_since_ms
+            .store(since_ms.unwrap_or(0), Ordering::Relaxed);
+    }
+
     /// Returns and clears the set of changed shards, without waiting.
     pub(crate) fn take_changed(&self) -> BTreeSet<ShardId> {
         let changed = &self.waker.changed;
@@ -127,14 +175,7 @@ impl WatcherRegistration {
 
 impl Drop for WatcherRegistration {
     fn drop(&mut self) {
-        let mut wakers = self.notifier.wakers.write();
-        if let Some(registered) = wakers.get_mut(&self.keyspace) {
-            registered.retain(|waker| !Arc::ptr_eq(waker, &self.waker));
-            if registered.is_empty() {
-                wakers.remove(&self.keyspace);
-            }
-        }
-        drop(wakers);
+        self.notifier.remove(self.keyspace, &self.waker);
         self.notifier.count.fetch_sub(1, Ordering::SeqCst);
     }
 }
@@ -176,6 +217,17 @@ mod tests {
         notifier.notify_changed(&[group(1, 2), group(1, 1)]);
         assert_eq!(taken(&watcher), Some(vec![1, 2]));
         assert_eq!(taken(&watcher), None);
+    }
+
+    #[test]
+    fn lag_is_that_of_the_slowest_open_watcher() {
+        let notifier = Arc::new(ChangeNotifier::default());
+        let (slow, _idle) = (register(&notifier, &[1]), register(&notifier, &[1]));
+        slow.set_pending_since(Some(400));
+        assert_eq!(notifier.lags_ms(1_000), [(KeyspaceId(1), 600)]);
+        assert_eq!(notifier.lags_ms(300), [(KeyspaceId(1), 0)]);
+        drop(slow);
+        assert_eq!(notifier.lags_ms(1_000), [(KeyspaceId(1), 0)]);
     }
 
     #[test]

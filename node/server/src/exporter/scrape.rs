@@ -170,6 +170,7 @@ impl Scraper {
         self.update_sizes(&groups).await;
         self.update_mirrors(&groups).await;
         self.update_stale_mirrors().await;
+        self.update_watch_lags();
         self.update_links();
         self.update_backups(&groups);
         Some(())
@@ -335,6 +336,23 @@ impl Scraper {
             metric
                 .get_or_create(&KeyspaceLabel { keyspace })
                 .set(age.as_secs_f64());
+        }
+    }
+
+    fn update_watch_lags(&self) {
+        let (calls, catalog) = (&self.calls, self.calls.cluster.catalog());
+        let metric = &calls.metrics.watch_lag_seconds;
+        metric.clear();
+        for (id, lag_ms) in calls
+            .cores
+            .change_notifier()
+            .lags_ms(calls.cluster.clock.times().wall_ms)
+        {
+            if let Some(keyspace) = catalog.keyspaces.get(&id).map(|record| record.name.clone()) {
+                metric
+                    .get_or_create(&KeyspaceLabel { keyspace })
+                    .set(Duration::from_millis(lag_ms).as_secs_f64());
+            }
         }
     }
 

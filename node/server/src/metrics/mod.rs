@@ -122,6 +122,7 @@ pub struct Metrics {
         Family<ReplicationLabels, Gauge<f64, std::sync::atomic::AtomicU64>>,
     pub(crate) mirror_stale_seconds:
         Family<KeyspaceLabel, Gauge<f64, std::sync::atomic::AtomicU64>>,
+    pub(crate) watch_lag_seconds: Family<KeyspaceLabel, Gauge<f64, std::sync::atomic::AtomicU64>>,
     pub(crate) mirror_bytes: Family<ReplicationLabels, Gauge>,
     pub(crate) backup_age_seconds: Family<KeyspaceLabel, Gauge<f64, std::sync::atomic::AtomicU64>>,
     pub(crate) keyspace_shards: Family<KeyspaceLabel, Gauge>,
@@ -187,6 +188,7 @@ impl Metrics {
             lag_unknown: Family::default(),
             mirror_age_seconds: Family::default(),
             mirror_stale_seconds: Family::default(),
+            watch_lag_seconds: Family::default(),
             mirror_bytes: Family::default(),
             backup_age_seconds: Family::default(),
             keyspace_shards: Family::default(),
@@ -447,6 +449,13 @@ impl Metrics {
         let stale = "Age of the snapshot that this node serves from a mirror, or 0 while the mirror keeps up with its interval";
         let ages = self.mirror_stale_seconds.clone();
         all.register_with_unit("mirror_stale", stale, Unit::Seconds, ages);
+        let lag = "Age of the oldest change that this node has not yet sent to an open watch";
+        all.register_with_unit(
+            "watch_lag",
+            lag,
+            Unit::Seconds,
+            self.watch_lag_seconds.clone(),
+        );
         let bytes = "Bytes that were transferred to build the snapshot that a mirror zone now serves. Exported by the leader of the \
          keyspace's first shard";
         let shipped = self.mirror_bytes.clone();

@@ -46,6 +46,7 @@ fn sampled_metrics() -> Metrics {
         .mirror_stale_seconds
         .get_or_create(&keyspace)
         .set(1.0);
+    metrics.watch_lag_seconds.get_or_create(&keyspace).set(1.0);
     metrics.backup_age_seconds.get_or_create(&keyspace).set(1.0);
     metrics.keyspace_shards.get_or_create(&keyspace).set(1);
     let core = CoreLabel { core: name() };

@@ -93,6 +93,8 @@ pub(crate) fn total(
         leaders: leader_layout::to_wire(catalog.lineages.get(keyspace.lineage).pinned_leaders)
             .to_owned(),
         busy_zones: leader_layout::busy_zones(catalog, keyspace),
+        history_ms: catalog.settings(keyspace).history_ms.unwrap_or(0),
+        history_since_ms: None,
         complete: best.len() == usize::from(keyspace.shards)
             && best.values().all(|replica| replica.complete),
     }

@@ -352,7 +352,7 @@ const EMPTY_CALLS: [(&str, &str, RequiredPermission); 15] = [
     ),
     (
         "admin.v1.Usage",
-        "SetMaxSize SetLeaders SetRateLimit RateLimits",
+        "SetMaxSize SetLeaders SetHistory SetRateLimit RateLimits",
         RequiredPermission::Admin,
     ),
     ("admin.v1.Users", "Whoami", RequiredPermission::Identity),

@@ -231,7 +231,7 @@ impl Query {
             } => FeatureLevel::KEY_COUNTS,
             Self::BackupDelta(_) => FeatureLevel::BACKUPS,
             Self::Invalidation(_) => FeatureLevel::CACHES,
-            Self::Changes(_) => FeatureLevel::REMOTE_WATCHES,
+            Self::Changes(query) => query.request.required_level(),
             Self::Metadata { .. } => FeatureLevel::METADATA_READS,
             Self::Fields { .. } => FeatureLevel::LARGE_COLLECTIONS,
             Self::DigestPage { .. } => FeatureLevel::BOUNDED_PAGES,

@@ -180,6 +180,11 @@ fn catalog_sections(records: &mut Records) {
             .set_column(generate(0), |record| &mut record.pinned_leaders);
     });
     records.catalog_section(9, |catalog| catalog.busy_nodes = generate(0));
+    records.catalog_section(10, |catalog| {
+        catalog
+            .lineages
+            .set_column(generate(0), |record| &mut record.settings.history_ms);
+    });
 }
 
 /// Returns a catalog with all the fields that `level` stores, apart from the sections.
@@ -395,6 +400,24 @@ fn trimmed_writes(records: &mut Records) {
         [(KEY, "set")].into_iter().collect(),
         |page| keys::StagedPageKey::encode_record(HEADER, page),
         keys::StagedPageKey::decode_record,
+    );
+    history_records(records);
+}
+
+fn history_records(records: &mut Records) {
+    records.record(
+        "History",
+        &keys::HistoryHeadKey::encode(SHARD),
+        generate(0),
+        |head| keys::HistoryHeadKey::encode_record(HEADER, head),
+        |key, bytes| keys::HistoryHeadKey::decode_record(key, bytes).map(|(_, head)| head),
+    );
+    records.record(
+        "InheritedPage",
+        &keys::InheritedPageKey::encode(SHARD, 7),
+        generate(0),
+        |entries: &Vec<_>| keys::InheritedPageKey::encode_record(HEADER, entries),
+        |key, bytes| keys::InheritedPageKey::decode_record(key, bytes).map(|(_, page)| page),
     );
 }
 

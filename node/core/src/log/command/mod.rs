@@ -11,6 +11,7 @@ use meridian_causal::{Content, Dot, Hlc, Incarnation, OpId, VersionVector, ZoneI
 use serde::{Deserialize, Serialize};
 
 use crate::api::alter_handover::AdoptHandoverOp;
+use crate::api::feed::InheritedPage;
 use crate::api::lease::{AcquireLeaseOp, LeaseRef};
 use crate::api::packed_records::PackedRecords;
 use crate::api::request::Write;
@@ -387,6 +388,10 @@ pub enum Op {
     /// Adds the keys of the staged pages to the shard. It is alone in its entry, which a replica applies
     /// only after it has loaded those keys in the background. Requires feature level `BULK_PAGES`.
     InstallPages,
+    /// Stores a page of the predecessor's history for watchers. Requires feature level `CHANGE_FEED`.
+    Inherit(Box<InheritedPage>),
+    /// Discards those pages. Requires feature level `CHANGE_FEED`.
+    DropInheritance,
 }
 
 /// A page of a bulk copy (`shard::staged_pages`).

@@ -43,6 +43,7 @@ impl Op {
                 op.part.encoded_bytes() + op.others.len() * 3 + reads
             }
             Self::Adopt(op) => op.encoded_bytes(),
+            Self::Inherit(page) => page.encoded_bytes(),
             Self::TrimOutboxKeepingTimes(op) => {
                 (op.through.len() + op.first_missing.len() + 1) * DOT_BYTES
             }
@@ -58,6 +59,7 @@ impl Op {
             | Self::SetConflictPolicy(_)
             | Self::MarkOpIdsLost { .. }
             | Self::InstallPages
+            | Self::DropInheritance
             | Self::CountLiveBytes
             | Self::Fence { .. }
             | Self::Resolve(_) => 0,
@@ -68,10 +70,7 @@ impl Op {
                 lease.encoded_bytes() + write.variable_bytes()
             }
             Self::RemoteLeaseEnded { lease } => lease.encoded_bytes(),
-            Self::RemoveStrandedTombstones { tombstones } => tombstones
-                .iter()
-                .map(|(key, _)| key.len() + 2 * DOT_BYTES)
-                .sum(),
+            Self::RemoveStrandedTombstones { tombstones } => tombstones_bytes(tombstones),
             Self::DropTombstones { keys }
             | Self::Expire { keys }
             | Self::DropLwwLosers { keys }
@@ -82,6 +81,13 @@ impl Op {
         };
         FIXED_BYTES + variable
     }
+}
+
+fn tombstones_bytes<T>(tombstones: &[(Bytes, T)]) -> usize {
+    tombstones
+        .iter()
+        .map(|(key, _)| key.len() + 2 * DOT_BYTES)
+        .sum()
 }
 
 fn op_ids_bytes(snapshot: &VersionVector, operations: &[(Bytes, Bytes)]) -> usize {

@@ -46,9 +46,11 @@ impl Applier<'_, '_, '_> {
         for (incarnation, through) in through.iter() {
             let last = through.min(self.meta.received.get(incarnation));
             if last > self.meta.outbox_floor.get(incarnation) {
-                let record = load_record(self.work, self.prefix, Dot::new(incarnation, last))?;
+                let store_key = OutboxKey::encode(self.prefix, Dot::new(incarnation, last));
+                let stored = load_record_bytes(self.work, &store_key)?;
+                let record = OutboxKey::parse_record(&store_key, &stored)?;
                 self.drop_outbox_through(incarnation, last, record.bytes_through);
-                self.compact_changes(record.change)?;
+                self.compact_changes(record.change, record.logged_ms)?;
             }
         }
         Ok(())

@@ -75,7 +75,9 @@ impl TestZone {
         match self.read_change_page(after, &all_keys(), NO_LIMITS) {
             WatchResult::Compacted(_) => true,
             WatchResult::Page { .. } => false,
-            WatchResult::NoReplica => panic!("a whole replica is here"),
+            other @ (WatchResult::NoReplica
+            | WatchResult::Feed(_)
+            | WatchResult::Inheritance(_)) => panic!("{other:?}"),
         }
     }
 

@@ -20,6 +20,7 @@ mod conflict;
 mod delete_conflict;
 mod deletion_log;
 mod expiry;
+mod history;
 mod lease;
 mod local_change;
 mod log_entry_ops;
@@ -54,6 +55,7 @@ pub use conflict::{ConflictKey, LwwLosers};
 pub use delete_conflict::DeleteConflictKey;
 pub use deletion_log::DeletionLogKey;
 pub use expiry::ExpiryKey;
+pub use history::{HistoryHead, HistoryHeadKey, Inheritance, InheritedPageKey};
 pub use lease::{LeaseKey, LeasedKey};
 pub use local_change::{LocalChange, LocalChangeKey};
 pub use log_entry_ops::{LogEntryOps, LogEntryOpsKey, LogEntryOpsSummary, RawLogEntryOps};
@@ -156,6 +158,9 @@ pub enum RecordKind {
     TransactionLog = 0x1c,
     /// Marks a key or subkey that has both a tombstone and a live sibling. Suffix: its name.
     DeleteConflict = 0x1d,
+    /// The start of the history for watchers, and the pages of it that the shard has inherited. Suffix: none
+    /// for the start, and the number of entries up to its end for a page.
+    History = 0x1e,
     /// A mirror's record of a key in one generation. Suffix: the escaped user key, then the bitwise
     /// inverted generation.
     MirrorVersion = 0x20,
@@ -184,7 +189,7 @@ pub enum RecordKind {
 
 impl RecordKind {
     /// All kinds, in ascending order of their numbers.
-    pub const ALL: [Self; 37] = [
+    pub const ALL: [Self; 38] = [
         Self::Version,
         Self::Conflict,
         Self::Tombstone,
@@ -212,6 +217,7 @@ impl RecordKind {
         Self::TrimmedWrites,
         Self::TransactionLog,
         Self::DeleteConflict,
+        Self::History,
         Self::MirrorVersion,
         Self::MirrorShard,
         Self::MirrorPointer,
@@ -321,7 +327,7 @@ pub fn successor(key: &[u8]) -> Vec<u8> {
 }
 
 /// The kinds that make up the state of a shard and are included in its Raft snapshot.
-const SHARD_STATE: [RecordKind; 20] = [
+const SHARD_STATE: [RecordKind; 21] = [
     RecordKind::Version,
     RecordKind::Conflict,
     RecordKind::RecoveredWrite,
@@ -339,6 +345,7 @@ const SHARD_STATE: [RecordKind; 20] = [
     RecordKind::TrimmedWrites,
     RecordKind::TransactionLog,
     RecordKind::DeleteConflict,
+    RecordKind::History,
     RecordKind::Outbox,
     RecordKind::Change,
     RecordKind::StagedPage,

@@ -54,6 +54,8 @@ pub struct RawOutboxRecord<'r> {
     pub bytes_through: u64,
     /// The write's sequence number among the group's changes. See [`OutboxRecord::change`].
     pub change: u64,
+    /// The time at which this group logged the write, in milliseconds since 1970.
+    pub logged_ms: u64,
     /// The committed write, still encoded.
     pub effect: &'r [u8],
 }
@@ -136,7 +138,8 @@ impl OutboxKey {
         } else {
             FORMAT_UNNUMBERED
         };
-        let (_, body) = record::parse_frame(record, format).map_err(corruption_at(store_key))?;
+        let (header, body) =
+            record::parse_frame(record, format).map_err(corruption_at(store_key))?;
         let truncated = || corruption_at(store_key)(RecordError::Truncated { len: record.len() });
         let (bytes_through, rest) = split_u64(body).ok_or_else(truncated)?;
         let (change, effect) = if is_numbered {
@@ -154,6 +157,7 @@ impl OutboxKey {
             bytes_before,
             bytes_through,
             change,
+            logged_ms: header.hlc.wall_ms(),
             effect,
         })
     }

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use az::SaturatingAs;
-use meridian_core::api::request::ControlRequest;
+use meridian_core::api::request::{ControlRequest, KeyspaceChange};
+use meridian_core::catalog::keyspace_settings::KeyspaceSettings;
 use meridian_core::catalog::leader_layout::LeaderChange;
 use meridian_core::catalog::quotas::QuotaChange;
 use meridian_core::ids::NodeId;
@@ -23,6 +24,7 @@ use crate::links::PeerRpcClient;
 use crate::reports::sizes;
 use crate::service::AdminService;
 use crate::service::keyspace_lookup::find_keyspace;
+use crate::service::watch::history_starts;
 use crate::usage::{Viewer, top};
 
 const TOP_ROWS_DEFAULT: usize = 10;
@@ -106,7 +108,8 @@ impl Usage for AdminService {
                 .await
         };
         let peers = self.calls.links.call_all_peers(self.report_timeout(), rpc);
-        let (own, peers) = tokio::join!(sizes::of_node(&self.calls, true), peers);
+        let starts = history_starts(&self.calls, self.report_timeout());
+        let (own, peers, starts) = tokio::join!(sizes::of_node(&self.calls, true), peers, starts);
         let replicas: Vec<_> = peers
             .into_values()
             .map(|report| report.replicas)
@@ -115,9 +118,10 @@ impl Usage for AdminService {
             .collect();
 
         let (catalog, zone) = (self.calls.cluster.catalog(), self.calls.cluster.local.zone);
-        let keyspaces = catalog
-            .open_keyspaces()
-            .map(|keyspace| sizes::total(&catalog, keyspace, zone, &replicas));
+        let keyspaces = catalog.open_keyspaces().map(|keyspace| pb::KeyspaceSize {
+            history_since_ms: starts.get(&keyspace.id).copied(),
+            ..sizes::total(&catalog, keyspace, zone, &replicas)
+        });
         Ok(Response::new(pb::SizesResponse {
             keyspaces: keyspaces.collect(),
         }))
@@ -229,6 +233,36 @@ impl Usage for AdminService {
         let applied = self.await_catalog(ctx.1, |catalog| {
             let found = catalog.keyspace_named(&name);
             found.is_some_and(|found| catalog.lineages.get(found.lineage).pinned_leaders == layout)
+        });
+        applied.await.map_err(to_status)?;
+        Ok(Response::new(pb::LimitResponse {}))
+    }
+
+    async fn set_history(
+        &self,
+        request: Request<pb::HistoryRequest>,
+    ) -> Result<Response<pb::LimitResponse>, Status> {
+        let ctx = authorize_operator(&request)?;
+        let pb::HistoryRequest {
+            keyspace: name,
+            history_ms,
+        } = request.into_inner();
+
+        let change = KeyspaceChange {
+            name: name.clone(),
+            action: None,
+            settings: KeyspaceSettings {
+                history_ms: Some(history_ms),
+                ..KeyspaceSettings::default()
+            },
+        };
+        let request = change.into();
+        let sent = catalog_change::send(&self.calls, &request, Resend::UntilDecided, ctx).await;
+        sent.map_err(|failed| to_status(failed.into_error()))?;
+
+        let applied = self.await_catalog(ctx.1, |catalog| {
+            let found = catalog.keyspace_named(&name);
+            found.is_some_and(|found| catalog.settings(found).history_ms.unwrap_or(0) == history_ms)
         });
         applied.await.map_err(to_status)?;
         Ok(Response::new(pb::LimitResponse {}))

@@ -46,6 +46,11 @@ impl ChangeSource {
         }
     }
 
+    /// Stops polling the shards of a keyspace that an alter has replaced.
+    pub(super) fn forget_groups(&mut self) {
+        self.pollers.clear();
+    }
+
     /// Returns, for each group, the position of the latest change that one of its replicas has
     /// applied.
     pub(super) async fn positions(
@@ -62,7 +67,10 @@ impl ChangeSource {
             .await?;
         let position = |(shard, result)| match result {
             WatchResult::Page { through, .. } => Ok((shard, through)),
-            WatchResult::Compacted(_) | WatchResult::NoReplica => Err(ApiError::no_replica(shard)),
+            WatchResult::Compacted(_)
+            | WatchResult::NoReplica
+            | WatchResult::Feed(_)
+            | WatchResult::Inheritance(_) => Err(ApiError::no_replica(shard)),
         };
         results.into_iter().map(position).collect()
     }
@@ -155,15 +163,26 @@ impl ChangeSource {
             let poller = self.pollers.entry(group.shard).or_insert_with(subscribe);
             // The poller wakes the watcher only once for a change, which another replica may have
             // applied before the one that returned this page.
-            if let WatchResult::Page {
-                through,
-                more: more @ false,
-                changes,
-            } = &mut result
-                && poller.has_changes_after(*through)
+            let end = match &mut result {
+                WatchResult::Page {
+                    through,
+                    more,
+                    changes,
+                } => Some((*through, more, changes.is_empty())),
+                WatchResult::Feed(page) => Some((
+                    page.through.position,
+                    &mut page.more,
+                    page.events.is_empty(),
+                )),
+                WatchResult::Compacted(_)
+                | WatchResult::NoReplica
+                | WatchResult::Inheritance(_) => None,
+            };
+            if let Some((through, more @ false, is_empty)) = end
+                && poller.has_changes_after(through)
             {
                 *more = true;
-                is_lagging |= changes.is_empty();
+                is_lagging |= is_empty;
             }
             results.push((group.shard, result));
         }

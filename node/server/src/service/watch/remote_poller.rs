@@ -82,7 +82,7 @@ async fn poll(
                 known.send_replace(Some(through));
                 calls.cores.change_notifier().notify_changed(&[group]);
             }
-            Ok(WatchResult::Compacted(_) | WatchResult::NoReplica) | Err(_) => {
+            Ok(_) | Err(_) => {
                 calls.cores.change_notifier().notify_changed(&[group]);
                 sleep(RETRY_DELAY).await;
             }

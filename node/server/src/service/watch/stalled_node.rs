@@ -1,6 +1,8 @@
 //! Detects that a fault of this node keeps changes from reaching its watchers, who could not tell
 //! that from an idle keyspace.
 
+use meridian_core::Error;
+use meridian_core::catalog::{Keyspace, Mode};
 use meridian_core::ids::KeyspaceId;
 
 use crate::api_error::ApiError;
@@ -16,13 +18,26 @@ pub(super) fn check_receives_changes(
     }
 
     // A node that is cut off from its zone may still reach the leaders through other zones.
-    let mut rejections = health.rejections.iter();
-    let lacks_leader = rejections
-        .any(|shards| shards.keyspace == keyspace && shards.rejection.requests == Rejected::All);
-    if lacks_leader && health.fault == Some(NodeFault::CutOff) {
+    if lacks_leader(health, keyspace) && health.fault == Some(NodeFault::CutOff) {
         return Err(ApiError::watch_in_partition());
     }
     Ok(())
+}
+
+/// Like [`check_receives_changes`], for a watch that has delivered everything. A `sync` keyspace without a leader
+/// here may be accepting writes in the other zones.
+pub(super) fn check_idle_watch(health: &NodeHealth, keyspace: &Keyspace) -> Result<(), ApiError> {
+    check_receives_changes(health, keyspace.id)?;
+    if keyspace.policy.mode == Mode::Sync && lacks_leader(health, keyspace.id) {
+        return Err(ApiError::from_core(Error::NoQuorum));
+    }
+    Ok(())
+}
+
+fn lacks_leader(health: &NodeHealth, keyspace: KeyspaceId) -> bool {
+    let mut rejections = health.rejections.iter();
+    rejections
+        .any(|shards| shards.keyspace == keyspace && shards.rejection.requests == Rejected::All)
 }
 
 #[cfg(test)]

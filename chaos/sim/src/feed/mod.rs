@@ -1,0 +1,385 @@
+//! Simulates watchers that move between zones, through splits, alters, partitions and the loss of a zone.
+//!
+//! `writers` records the acknowledged writes, `watchers` reads the changes as the server's watch task does, and
+//! `verdict` compares the two.
+
+mod verdict;
+mod watchers;
+mod writers;
+
+use std::sync::Arc;
+
+use meridian_core::api::node_requests::NodeRequest;
+use meridian_core::api::request::{
+    AlterAction, KeyspaceAlter, KeyspaceChange, KeyspaceCreate, Request,
+};
+use meridian_core::catalog::feature_level::FeatureLevel;
+use meridian_core::catalog::keyspace_settings::KeyspaceSettings;
+use meridian_core::catalog::{Catalog, Keyspace, Mode, Policy, PolicyChange};
+use meridian_core::config::ConfigurableLimits;
+use rand::rngs::SmallRng;
+
+use crate::checkers::QuorumRecoveryChecker;
+use crate::history::OperationHistory;
+use crate::machines::{Machines, REQUEST_TIMEOUT_NS};
+use crate::node::zone_id;
+use crate::rng::{MS, RandomDraws, RngStreams, SEC};
+use crate::scenario::{Scenario, Topology};
+use crate::trace::TraceWriter;
+use crate::violation::{CheckerResult, Violation};
+use crate::world::{RunResult, RunStats};
+use watchers::Watchers;
+use writers::Writers;
+
+const KEYSPACE: &str = "feed";
+
+/// The interval at which the clients act.
+const STEP_NS: u64 = 10 * MS;
+
+/// The time within which each stage of a run must finish.
+const STAGE_NS_MAX: u64 = 120 * SEC;
+
+/// The most shards that splits create.
+const SHARDS_MAX: u16 = 12;
+
+struct FeedRun {
+    topology: Topology,
+    rng: SmallRng,
+    machines: Machines,
+    writers: Writers,
+    watchers: Watchers,
+    /// The zone that may be destroyed in the last stage, and the nodes of the others.
+    doomed_zone: usize,
+    survivors: Vec<usize>,
+}
+
+/// Runs a scenario that was drawn for [`ScenarioKind::Feed`](crate::scenario::ScenarioKind). The keyspace starts in `mode`.
+pub fn run(mut scenario: Scenario, mode: Mode, trace: TraceWriter) -> RunResult {
+    // Half of the runs keep the history by time alone.
+    let streams = RngStreams::new(scenario.seed);
+    let history_ms = streams
+        .stream("feed.history", 0)
+        .chance(0.5)
+        .then_some(3_600_000);
+    let defaults = ConfigurableLimits::default();
+    scenario.bounds.watch_bytes = history_ms.map_or(defaults.watch_bytes, |_| 0);
+    scenario.bounds.outbox_bytes_max = defaults.outbox_bytes_max;
+    scenario.bounds.catch_up_bytes = 1 << 30;
+
+    let mut run = FeedRun::new(&scenario, streams, trace);
+    let violation = run
+        .create_keyspace(mode, history_ms)
+        .and_then(|()| run.run())
+        .err();
+    RunResult {
+        stats: RunStats {
+            ok: run.writers.acknowledged.len() as u64,
+            watch_events: run
+                .watchers
+                .all
+                .iter()
+                .map(|one| one.events.len() as u64)
+                .sum(),
+            simulated_ns: run.machines.now(),
+            ..RunStats::default()
+        },
+        history: OperationHistory::default(),
+        records: Vec::new(),
+        promoted: None,
+        violation,
+        trace: run.machines.trace,
+        arrivals: None,
+    }
+}
+
+impl FeedRun {
+    fn new(scenario: &Scenario, streams: RngStreams, trace: TraceWriter) -> Self {
+        let (topology, mut rng) = (scenario.topology, streams.stream("feed", 0));
+        let doomed_zone = rng.index(usize::from(topology.zones));
+        let survivors: Vec<usize> = (0..topology.nodes())
+            .filter(|node| topology.zone_of(*node) != doomed_zone)
+            .collect();
+        let checker = QuorumRecoveryChecker::new(survivors.iter().copied().collect());
+        Self {
+            topology,
+            rng,
+            machines: Machines::new(scenario, checker, trace),
+            writers: Writers::new(streams.stream("feed.writers", 0), topology),
+            watchers: Watchers::new(
+                streams.stream("feed.watchers", 0),
+                topology,
+                scenario.injected_bugs.feed,
+            ),
+            doomed_zone,
+            survivors,
+        }
+    }
+
+    fn create_keyspace(&mut self, mode: Mode, history_ms: Option<u64>) -> CheckerResult {
+        self.request_until("the bootstrap", None, |catalog| {
+            catalog.level == FeatureLevel::NEWEST
+        })?;
+
+        let create = KeyspaceChange::create(KeyspaceCreate {
+            name: KEYSPACE.to_owned(),
+            shards: Some(if self.rng.chance(0.5) { 1 } else { 3 }),
+            policy: Policy {
+                mode,
+                ..Policy::default()
+            },
+            local_zone: zone_id(0),
+        });
+        let settings = KeyspaceSettings {
+            history_ms,
+            ..KeyspaceSettings::default()
+        };
+        let create = create.with_settings(settings).into();
+        self.request_until("creating the keyspace", Some(&create), |catalog| {
+            catalog.keyspace_named(KEYSPACE).is_some()
+        })?;
+        self.wait_until("starting the watchers", |run| run.watchers.have_started())
+    }
+
+    fn run(&mut self) -> CheckerResult {
+        self.writers.is_running = true;
+        for _ in 0..self.rng.between(2, 5) {
+            self.disturb()?;
+            match self.rng.index(3) {
+                0 => self.split()?,
+                1 => {
+                    let mode = self
+                        .rng
+                        .pick(&[Mode::Async, Mode::Sync, Mode::Snapshot])
+                        .copied();
+                    let home = self.rng.index(usize::from(self.topology.zones));
+                    self.alter(mode.unwrap_or(Mode::Async), home)?;
+                }
+                _ => {}
+            }
+        }
+        let is_destroyed = self.rng.chance(0.5);
+        if is_destroyed {
+            self.destroy_zone()?;
+        }
+
+        self.writers.is_running = false;
+        self.watchers.is_draining = true;
+        self.wait(REQUEST_TIMEOUT_NS + writers::TTL_MS_MAX * MS)?;
+        let lost_zone = is_destroyed.then_some(self.doomed_zone);
+        let drained = self.wait_until("the watchers", |run| run.check(lost_zone).is_ok());
+        self.wait(2 * SEC)?;
+        self.check(lost_zone).and(drained)
+    }
+
+    fn check(&self, lost_zone: Option<usize>) -> CheckerResult {
+        let facts = verdict::Facts {
+            now_ns: self.machines.now(),
+            acknowledged: &self.writers.acknowledged,
+            surviving: self.machines.checker.surviving_writes(),
+            lost_zone,
+        };
+        self.watchers
+            .all
+            .iter()
+            .enumerate()
+            .try_for_each(|(index, watcher)| facts.check(index, watcher))
+    }
+
+    /// Crashes a node, stops a zone or partitions one for a few seconds.
+    fn disturb(&mut self) -> CheckerResult {
+        let zone = self.rng.index(usize::from(self.topology.zones));
+        let down_ns = self.rng.between(300, 4_000) * MS;
+        match self.rng.index(4) {
+            0 => self
+                .machines
+                .crash_after(0, self.rng.index(self.topology.nodes()), down_ns),
+            1 => self
+                .topology
+                .nodes_of(zone)
+                .for_each(|node| self.machines.crash_after(0, node, down_ns)),
+            2 => self.partition(zone),
+            _ => {}
+        }
+
+        self.wait(down_ns)?;
+        self.machines.network.heal_all();
+        let pause_ns = self.rng.between(0, 3_000) * MS;
+        self.wait(pause_ns)
+    }
+
+    fn partition(&mut self, zone: usize) {
+        self.machines
+            .note(format_args!("zone {zone} is partitioned"));
+        for inside in self.topology.nodes_of(zone) {
+            for outside in
+                (0..self.topology.nodes()).filter(|node| self.topology.zone_of(*node) != zone)
+            {
+                self.machines.network.block(inside, outside);
+                self.machines.network.block(outside, inside);
+            }
+        }
+    }
+
+    fn split(&mut self) -> CheckerResult {
+        let shards = self
+            .catalog()
+            .keyspace_named(KEYSPACE)
+            .map_or(1, |keyspace| keyspace.shards);
+        let shards = shards * if self.rng.chance(0.5) { 2 } else { 3 };
+        if shards > SHARDS_MAX {
+            return Ok(());
+        }
+        self.replace_keyspace(AlterAction::Split { shards }, |keyspace| {
+            keyspace.shards == shards
+        })
+    }
+
+    /// Changes the mode, or moves the home of a `snapshot` keyspace.
+    fn alter(&mut self, mode: Mode, home: usize) -> CheckerResult {
+        let home = (mode == Mode::Snapshot).then(|| zone_id(home));
+        let change = PolicyChange {
+            mode: Some(mode),
+            home,
+            ..PolicyChange::default()
+        };
+        self.replace_keyspace(AlterAction::Change(change), |keyspace| {
+            keyspace.policy.mode == mode && (home.is_none() || keyspace.policy.home == home)
+        })
+    }
+
+    /// Requests an alter, often with a fault in the middle, until the keyspace `is_done`.
+    fn replace_keyspace(
+        &mut self,
+        request: AlterAction,
+        is_done: impl Fn(&Keyspace) -> bool,
+    ) -> CheckerResult {
+        self.machines.note(format_args!("alter: {request:?}"));
+        let alter = KeyspaceAlter {
+            name: KEYSPACE.to_owned(),
+            request,
+            local_zone: zone_id(0),
+        }
+        .into();
+        let has_settled = |keyspace: &Keyspace| {
+            is_done(keyspace) && keyspace.predecessor.is_none() && keyspace.alter.is_none()
+        };
+
+        self.request_until("starting an alter", Some(&alter), |catalog| {
+            catalog
+                .keyspace_named(KEYSPACE)
+                .is_some_and(|keyspace| keyspace.alter.is_some() || is_done(keyspace))
+        })?;
+        if self.rng.chance(0.5) {
+            let pause_ns = self.rng.between(0, 2_000) * MS;
+            self.wait(pause_ns)?;
+            self.disturb()?;
+        }
+        self.request_until("an alter", None, |catalog| {
+            catalog.keyspace_named(KEYSPACE).is_some_and(has_settled)
+        })
+    }
+
+    /// Destroys a zone. If the keyspace is `async`, the zone may then be retired or rebuilt.
+    fn destroy_zone(&mut self) -> CheckerResult {
+        let (doomed, zone) = (self.doomed_zone, zone_id(self.doomed_zone));
+        let policy = self
+            .catalog()
+            .keyspace_named(KEYSPACE)
+            .map(|keyspace| keyspace.policy.clone())
+            .unwrap_or_default();
+        if policy.mode == Mode::Snapshot && policy.home == Some(zone) {
+            self.alter(
+                Mode::Snapshot,
+                (doomed + 1) % usize::from(self.topology.zones),
+            )?;
+        }
+        if self.rng.chance(0.5) {
+            self.partition(doomed);
+            self.wait(SEC)?;
+        }
+
+        self.machines
+            .note(format_args!("zone {doomed} is destroyed"));
+        let before = self.catalog();
+        self.topology
+            .nodes_of(doomed)
+            .for_each(|node| self.machines.power_off(node));
+        self.machines.network.heal_all();
+        self.wait(3 * SEC)?;
+
+        match self.rng.index(3) {
+            0 if policy.mode == Mode::Async => {
+                let name = before.zones.get(&zone).cloned().unwrap_or_default();
+                let retire = NodeRequest::ZoneRetire { name, force: true }.into();
+                self.request_until("the retirement", Some(&retire), |catalog| {
+                    !catalog.zones.contains_key(&zone)
+                })?;
+            }
+            1 if policy.mode == Mode::Async => {
+                for node in self.topology.nodes_of(doomed) {
+                    if let Some(machine) = self.machines.nodes.get_mut(node) {
+                        machine.lose_disk(&before);
+                    }
+                    self.machines.power_on(node);
+                }
+                self.wait(15 * SEC)?;
+            }
+            _ => {}
+        }
+        self.wait(2 * SEC)
+    }
+
+    fn catalog(&self) -> Arc<Catalog> {
+        self.machines.newest_catalog(&self.survivors)
+    }
+
+    /// Sends `request` to a survivor twice a second, until the catalog shows that it `is_done`.
+    fn request_until(
+        &mut self,
+        what: &str,
+        request: Option<&Request>,
+        is_done: impl Fn(&Catalog) -> bool,
+    ) -> CheckerResult {
+        let deadline_ns = self.machines.now() + STAGE_NS_MAX;
+        let mut last = None;
+        while !is_done(&self.catalog()) {
+            if self.machines.now() > deadline_ns {
+                let message = format!("{what} does not finish; the last response is {last:?}");
+                return Err(Violation::new("liveness", self.machines.now(), message));
+            }
+            let node = self.rng.pick(&self.survivors).copied().unwrap_or(0);
+            let id = request
+                .map(|request| self.machines.submit(node, request.clone()))
+                .transpose()?;
+            self.wait(SEC / 2)?;
+            last = id
+                .and_then(|id| self.machines.responses.remove(&id))
+                .or(last);
+        }
+        Ok(())
+    }
+
+    fn wait_until(&mut self, what: &str, is_done: impl Fn(&Self) -> bool) -> CheckerResult {
+        let deadline_ns = self.machines.now() + STAGE_NS_MAX;
+        while !is_done(self) {
+            if self.machines.now() > deadline_ns {
+                return Err(Violation::new(
+                    "liveness",
+                    self.machines.now(),
+                    format!("{what} does not finish"),
+                ));
+            }
+            self.wait(2 * SEC)?;
+        }
+        Ok(())
+    }
+
+    fn wait(&mut self, ns: u64) -> CheckerResult {
+        for _ in 0..ns / STEP_NS {
+            self.writers.step(&mut self.machines)?;
+            self.watchers.step(&mut self.machines)?;
+            self.machines.run_for(STEP_NS)?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,251 @@
+//! Watchers of the whole keyspace. Each reads one page at a time, often stops in the middle of it, and moves to another
+//! node at random or after a failure. The first one sleeps from its start until the writes end.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use meridian_causal::Dot;
+use meridian_core::api::feed::{FeedCursor, FeedPage};
+use meridian_core::api::request::{Query, Read, ReadLevel, ReadResult, Request, Response};
+use meridian_core::api::watch::{
+    ChangesQuery, ChangesRequest, WatchPageLimits, WatchResult, WatchSelection,
+};
+use meridian_core::catalog::Catalog;
+use meridian_core::config::FeedBugs;
+use meridian_core::ids::{GroupId, RequestId, ShardId};
+use meridian_core::reads::feed_position::FeedPosition;
+use rand::rngs::SmallRng;
+
+use super::KEYSPACE;
+use crate::machines::{Machines, REQUEST_TIMEOUT_NS};
+use crate::node::zone_id;
+use crate::rng::{MS, RandomDraws};
+use crate::scenario::Topology;
+use crate::violation::CheckerResult;
+
+const WATCHERS: usize = 4;
+
+/// Small pages, so that a watcher is often behind.
+const PAGE_LIMITS: WatchPageLimits = WatchPageLimits {
+    changes: 16,
+    bytes: 1 << 10,
+};
+
+/// An event that a watcher has received.
+#[derive(Debug)]
+pub(super) struct Received {
+    pub(super) key: Bytes,
+    pub(super) dot: Dot,
+    pub(super) is_expiry: bool,
+    /// How often the watcher had changed the group of a shard by then.
+    pub(super) moves: u64,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Watcher {
+    pub(super) events: Vec<Received>,
+    /// The zones that have reported a gap.
+    pub(super) gaps: BTreeSet<usize>,
+    pub(super) position: Option<FeedPosition>,
+    node: usize,
+    moves: u64,
+    requests: usize,
+    /// The request in flight, and its group.
+    pending: Option<(RequestId, GroupId)>,
+    /// The deadline of that request, or the end of a pause.
+    wake_ns: u64,
+}
+
+pub(super) struct Watchers {
+    rng: SmallRng,
+    topology: Topology,
+    bugs: FeedBugs,
+    pub(super) all: Vec<Watcher>,
+    /// Whether the watchers no longer pause.
+    pub(super) is_draining: bool,
+}
+
+impl Watchers {
+    pub(super) fn new(rng: SmallRng, topology: Topology, bugs: FeedBugs) -> Self {
+        let all = std::iter::repeat_with(Watcher::default)
+            .take(WATCHERS)
+            .collect();
+        Self {
+            rng,
+            topology,
+            bugs,
+            all,
+            is_draining: false,
+        }
+    }
+
+    pub(super) fn have_started(&self) -> bool {
+        self.all.iter().all(Watcher::has_started)
+    }
+
+    pub(super) fn step(&mut self, machines: &mut Machines) -> CheckerResult {
+        let mut all = std::mem::take(&mut self.all);
+        let outcome = all.iter_mut().enumerate().try_for_each(|(index, watcher)| {
+            self.receive(index, watcher, machines);
+            let is_offline = index == 0 && watcher.has_started() && !self.is_draining;
+            if is_offline || watcher.pending.is_some() || machines.now() < watcher.wake_ns {
+                return Ok(());
+            }
+            self.send(watcher, machines)
+        });
+        self.all = all;
+        outcome
+    }
+
+    fn receive(&mut self, index: usize, watcher: &mut Watcher, machines: &mut Machines) {
+        let Some((id, group)) = watcher.pending else {
+            return;
+        };
+        let response = machines.responses.remove(&id);
+        if response.is_none() && machines.now() < watcher.wake_ns {
+            return;
+        }
+        let is_pausing = !self.is_draining && self.rng.chance(0.002);
+        let pause_ms = if is_pausing {
+            self.rng.between(500, 8_000)
+        } else {
+            0
+        };
+        (watcher.pending, watcher.wake_ns) = (None, machines.now() + pause_ms * MS);
+
+        let mut is_served = false;
+        if let Some(Ok(Response::Read(ReadResult::Changes(result)))) = response {
+            is_served = matches!(result, WatchResult::Page { .. } | WatchResult::Feed(_));
+            match result {
+                WatchResult::Page { through, .. } => {
+                    watcher.advance(group, FeedCursor::at(group, through));
+                }
+                WatchResult::Feed(page) => {
+                    let taken = self.rng.chance(0.3).then(|| 1 + self.rng.index(4));
+                    watcher.consume(group, *page, taken);
+                }
+                WatchResult::Compacted(_) => {
+                    machines.note(format_args!("watcher {index} finds a gap in {group}"));
+                    watcher.gaps.insert(self.topology.zone_of(watcher.node));
+                }
+                WatchResult::NoReplica | WatchResult::Inheritance(_) => {}
+            }
+        }
+        if !is_served || (watcher.has_started() && self.rng.chance(0.03)) {
+            self.move_on(watcher);
+        }
+    }
+
+    /// A watch that has not started yet stays in the first zone, because it has only change numbers.
+    fn move_on(&mut self, watcher: &mut Watcher) {
+        let nodes = if watcher.has_started() {
+            self.topology.nodes()
+        } else {
+            self.topology.nodes_of(0).len()
+        };
+        watcher.node = self.rng.index(nodes);
+    }
+
+    fn send(&mut self, watcher: &mut Watcher, machines: &mut Machines) -> CheckerResult {
+        let (node, zone) = (watcher.node, self.topology.zone_of(watcher.node));
+        let Some(mut query) = machines
+            .catalog(node)
+            .and_then(|catalog| watcher.next_query(&catalog, zone))
+        else {
+            self.move_on(watcher);
+            return Ok(());
+        };
+        if let ChangesRequest::Feed(request) = &mut query.request {
+            self.bugs.corrupt(query.group, &mut request.after);
+        }
+
+        let group = query.group;
+        let read = Read {
+            keyspace: group.keyspace,
+            level: ReadLevel::Eventual,
+            query: Query::Changes(Box::new(query)),
+            session: None,
+        };
+        watcher.pending = Some((machines.submit(node, Request::from(read))?, group));
+        watcher.wake_ns = machines.now() + REQUEST_TIMEOUT_NS / 4;
+        Ok(())
+    }
+}
+
+impl Watcher {
+    fn has_started(&self) -> bool {
+        self.position.as_ref().is_some_and(|position| {
+            let named = position
+                .cursors
+                .values()
+                .filter(|cursor| cursor.delivered.is_some());
+            named.count() == usize::from(position.shards)
+        })
+    }
+
+    /// Returns the query for the next shard, unless a node of `zone` with `catalog` cannot serve it.
+    fn next_query(&mut self, catalog: &Catalog, zone: usize) -> Option<ChangesQuery> {
+        let keyspace = catalog.keyspace_named(KEYSPACE)?;
+        let position = self.position.get_or_insert_with(|| FeedPosition {
+            keyspace: keyspace.id,
+            shards: keyspace.shards,
+            catalog_revision: catalog.revision,
+            cursors: BTreeMap::new(),
+        });
+        if position.keyspace != keyspace.id {
+            *position = position
+                .continue_in(keyspace, (0..keyspace.shards).map(ShardId))
+                .ok()?;
+        }
+
+        self.requests += 1;
+        let shard = (0..keyspace.shards)
+            .map(ShardId)
+            .nth(self.requests % usize::from(keyspace.shards))?;
+        let group = catalog.serving_group(keyspace.id, shard, zone_id(zone))?.id;
+        if !position.cursors.contains_key(&shard) {
+            return Some(ChangesQuery {
+                group,
+                request: ChangesRequest::Position,
+            });
+        }
+        let Some(request) = position.request(
+            catalog,
+            group,
+            WatchSelection::Prefix(Bytes::new()),
+            PAGE_LIMITS,
+        ) else {
+            self.gaps.insert(zone);
+            return None;
+        };
+        Some(ChangesQuery {
+            group,
+            request: ChangesRequest::Feed(Box::new(request)),
+        })
+    }
+
+    /// Records the events of a page, or only the first ones, as a consumer does that fails in the middle.
+    fn consume(&mut self, group: GroupId, page: FeedPage, taken: Option<usize>) {
+        let is_partial = taken.is_some_and(|taken| taken <= page.events.len());
+        for (change, cursor) in page.events.into_iter().take(taken.unwrap_or(usize::MAX)) {
+            self.advance(group, cursor);
+            self.events.push(Received {
+                key: change.key,
+                dot: change.dot,
+                is_expiry: change.expired,
+                moves: self.moves,
+            });
+        }
+        if !is_partial {
+            self.advance(group, page.through);
+        }
+    }
+
+    fn advance(&mut self, group: GroupId, cursor: FeedCursor) {
+        let before = self
+            .position
+            .as_mut()
+            .and_then(|position| position.cursors.insert(group.shard, cursor));
+        self.moves += u64::from(before.is_some_and(|before| before.group != group));
+    }
+}
