@@ -8,6 +8,7 @@
 # idle-shards   CPU use and traffic of idle nodes with 1,600 shards, in each mode
 # idle-failover the loss of the node that leads most of 5,000 idle shards
 # transfer      export, incremental backup and verification
+# feed          a watch that is a million changes and a split behind, while writes continue
 # rejoin        a node that missed an import
 # flush         FLUSHDB
 #
@@ -15,9 +16,9 @@
 # LAYOUTS selects among sync:3, async:1, async:3 and snapshot:3, each a mode and a number of zones.
 # bulk.sh measures imports, restores, alters, splits and rebuilds.
 set -euo pipefail
-usage='usage: operations.sh BIN_DIR footprint|expiry|idle-shards|idle-failover|transfer|rejoin|flush'
+usage='usage: operations.sh BIN_DIR footprint|expiry|idle-shards|idle-failover|transfer|feed|rejoin|flush'
 scenario=${2:-}
-[[ $scenario =~ ^(footprint|expiry|idle-shards|idle-failover|transfer|rejoin|flush)$ ]] || { echo "$usage" >&2; exit 2; }
+[[ $scenario =~ ^(footprint|expiry|idle-shards|idle-failover|transfer|feed|rejoin|flush)$ ]] || { echo "$usage" >&2; exit 2; }
 # shellcheck source=benches/servers.sh
 source "$(dirname "${BASH_SOURCE[0]}")/servers.sh" "$1"
 
@@ -166,6 +167,36 @@ transfer() {
     timed "incremental backup after 1% more keys" kv backup create "$backup"
     echo "full backup: $full_kib KiB; incremental backup: $(($(du --summarize "$backup" | cut -f 1) - full_kib)) KiB"
     timed "verify" kv backup verify "$backup"
+}
+
+feed() {
+    local layout revision keys=${KEYS:-1000000} writer
+    write_records "$keys" "${VALUE_BYTES:-100}"
+    for layout in sync async; do
+        start_three_zones
+        kv keyspace create feed --mode "$layout" --history 24h >/dev/null
+        revision=$(kv --keyspace feed --json watch --prefix record- 2>/dev/null | sed -n 's/.*"revision":"\([^"]*\)".*/\1/p; q')
+        timed "$layout: import" kv --keyspace feed import "$work/records.tsv"
+
+        while kv --keyspace feed put other value >/dev/null; do :; done &
+        writer=$!
+        pids+=("$writer")
+        timed "$layout: $keys changes in another zone" catch_up "$revision" "$keys"
+        timed "$layout: split" kv keyspace alter feed --shards 15
+        timed "$layout: $keys changes after the split" catch_up "$revision" "$keys"
+        kv keyspace show feed
+        kill "$writer"
+        unset 'pids[-1]'
+        stop_idle 1 2 3
+    done
+}
+
+# catch_up REVISION COUNT: reads changes in the third zone, and checks that each has another key.
+catch_up() {
+    local keys
+    keys=$(kv --endpoints "$net.3:7400" --keyspace feed watch --prefix record- --from "$1" --limit "$2" |
+        awk '!seen[$1]++ { keys++ } END { print keys }')
+    ((keys == $2))
 }
 
 rejoin() {

@@ -95,6 +95,14 @@ groups:
           summary: "Replication lag of keyspace {{ $labels.keyspace }} from {{ $labels.zone }} to {{ $labels.to }} is unknown, because {{ $labels.to }} has not reported its progress"
           todo: "Check the network between the two zones. `kv lag` shows an upper bound for the backlog."
 
+      - alert: MeridianWatchBehind
+        expr: max by (cluster, namespace, zone, keyspace) (meridian_watch_lag_seconds) > 60
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: "A watch of keyspace {{ $labels.keyspace }} in zone {{ $labels.zone }} is {{ $value | humanizeDuration }} behind"
+          todo: "Check the consumer. It fails with COMPACTED once it is further behind than the history in `kv keyspace show {{ $labels.keyspace }}`, which `kv keyspace alter --history` extends."
+
       - alert: MeridianMirrorStale
         expr: max by (cluster, namespace, zone, keyspace) (meridian_mirror_stale_seconds) > 0
         for: 1m

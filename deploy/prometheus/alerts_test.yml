@@ -42,6 +42,22 @@ tests:
               summary: "No node in zone us-east has had contact with zone eu-west for 1m 0s"
               todo: "Check the network between the two zones. `kv status` shows which nodes are unreachable and the replication backlog."
 
+  - name: a watch of orders is behind, and those of carts are not
+    interval: 1m
+    input_series:
+      - series: 'meridian_watch_lag_seconds{zone="us-east", node="n1", keyspace="orders"}'
+        values: "120+0x10"
+      - series: 'meridian_watch_lag_seconds{zone="us-east", node="n1", keyspace="carts"}'
+        values: "1+0x10"
+    alert_rule_test:
+      - eval_time: 8m
+        alertname: MeridianWatchBehind
+        exp_alerts:
+          - exp_labels: { severity: ticket, zone: us-east, keyspace: orders }
+            exp_annotations:
+              summary: "A watch of keyspace orders in zone us-east is 2m 0s behind"
+              todo: "Check the consumer. It fails with COMPACTED once it is further behind than the history in `kv keyspace show orders`, which `kv keyspace alter --history` extends."
+
   - name: the mirror of prices is stale in us-east and current in ap-south
     interval: 15s
     input_series:
