@@ -239,6 +239,10 @@ impl NodeAdmin {
         invoke keyspace_leaders = set_leaders: LeadersRequest => LimitResponse;
         /// Sets for how long a keyspace keeps its changes for watches.
         invoke keyspace_history = set_history: HistoryRequest => LimitResponse;
+        /// Sets whether a keyspace's data must stay in its zones.
+        invoke keyspace_strict_zones = set_strict_zones: StrictZonesRequest => LimitResponse;
+        /// Lists a page of the leases that are held in this node's zone.
+        read leases = leases: LeasesRequest => LeasesResponse;
         /// Sets or removes the request rate limit of a user.
         invoke user_rate_limit = set_rate_limit: RateLimitRequest => LimitResponse;
         /// Lists the request rate limits.

@@ -193,9 +193,12 @@ impl ClientBuilder {
 
         let selects_zone = self.zone.is_none();
         let topology = discover_initial(&endpoints, &links, self.timeout, selects_zone).await?;
-        let routes = RoutingTable::new(&topology, self.zone.as_deref(), |address| {
+        let mut routes = RoutingTable::new(&topology, self.zone.as_deref(), |address| {
             links.get_or_create(address)
         })?;
+        if !self.stay_in_zone {
+            routes.route_to_nearest_zones(&topology, None);
+        }
         links.retain(&routes);
         Box::pin(choose_route(
             &links.transport,

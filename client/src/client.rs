@@ -203,9 +203,13 @@ impl SharedClientState {
         let topology = topology?;
 
         // The client keeps its zone even if that zone was retired, because the zone may be rebuilt.
-        let routes = RoutingTable::with_local_zone(&topology, &current.local_zone, |address| {
-            self.links.get_or_create(address)
-        })?;
+        let mut routes =
+            RoutingTable::with_local_zone(&topology, &current.local_zone, |address| {
+                self.links.get_or_create(address)
+            })?;
+        if !self.stay_in_zone {
+            routes.route_to_nearest_zones(&topology, Some(&current));
+        }
         self.links.retain(&routes);
         let routes = Arc::new(routes);
         *self.routes.write().unwrap_or_else(PoisonError::into_inner) = Arc::clone(&routes);
@@ -222,6 +226,34 @@ impl SharedClientState {
 
     pub(crate) fn is_proxied(&self) -> bool {
         self.links.transport.proxies.route() == Route::Proxied
+    }
+
+    /// Fails if a request for `keyspace` would pass through an endpoint, which may be in a zone that it excludes.
+    pub(crate) fn check_route(&self, routes: &RoutingTable, keyspace: &str) -> Result<(), Error> {
+        if self.is_proxied() && routes.has_strict_zones(keyspace) {
+            return Err(Error::invalid(format!(
+                "keyspace {keyspace} has strict zones, so no endpoint may proxy its requests; make its nodes reachable, or map them \
+                 with NODE=HOST:PORT"
+            )));
+        }
+        Ok(())
+    }
+
+    /// Returns whether `keyspace` has another local zone than `zone`, which has rejected a request with `error`. The
+    /// keyspace may have been created or moved since the last refresh.
+    pub(crate) async fn has_moved(
+        self: &Arc<Self>,
+        keyspace: &str,
+        zone: &str,
+        error: &Error,
+    ) -> bool {
+        if self.stay_in_zone || error.reason() != crate::reason::INVALID_ARGUMENT {
+            return false;
+        }
+        if let Err(error) = self.refresh().await {
+            tracing::debug!(%error, "failed to refresh the cluster topology");
+        }
+        self.routes().zone_for(keyspace) != zone
     }
 
     /// Returns the zones to which an operation may be sent.
@@ -401,10 +433,9 @@ impl Client {
     /// Fetches one page of a scan, from `zone` if given. `served_by` is always set in the response.
     pub(crate) async fn scan_page(
         &self,
-        scan: wire::Scan,
+        operation: Operation,
         zone: Option<&str>,
     ) -> Result<wire::ScanResponse, Error> {
-        let operation = Operation::Scan(scan);
         let scope = match zone {
             Some(zone) => RoutingScope::Zone(zone.to_owned()),
             None => self.inner.scope_for(&operation),
@@ -430,15 +461,14 @@ impl Client {
     /// The time comes from the first node that responds. Other zones are asked only for a `sync`
     /// keyspace.
     pub async fn time_ms(&self) -> Result<u64, Error> {
+        self.time_ms_in(&self.inner.sync_scope()).await
+    }
+
+    pub(crate) async fn time_ms_in(&self, scope: &RoutingScope) -> Result<u64, Error> {
         let deadline = Instant::now() + self.inner.timeout;
         let routes = self.inner.routes();
-        let nodes = routes.candidates(
-            &self.keyspace,
-            None,
-            &self.inner.sync_scope(),
-            self.inner.next_rotation(),
-        );
-        let mut last_error = Error::no_node_in(&routes.local_zone);
+        let nodes = routes.candidates(&self.keyspace, None, scope, self.inner.next_rotation());
+        let mut last_error = Error::no_node_in(routes.zone_for(&self.keyspace));
         for node in nodes {
             let remaining = deadline.saturating_duration_since(Instant::now());
             match node

@@ -1,6 +1,7 @@
 //! Counter operations, TTL changes, and reads that include the concurrent versions that
 //! last-writer-wins normally hides.
 
+use std::ops::RangeBounds;
 use std::time::Duration;
 
 use meridian_proto::kv::v1 as wire;
@@ -14,6 +15,7 @@ use crate::key_operations::copy_bytes;
 use crate::keyspace::Keyspace;
 use crate::options::{Intent, ReadOptions, WriteOptions, millis};
 use crate::results::Written;
+use crate::sum_bounds;
 use crate::tokens_and_op_ids::OpId;
 
 /// The result of [`Client::add`].
@@ -40,11 +42,26 @@ impl Client {
         by: i64,
         options: &WriteOptions,
     ) -> impl Future<Output = Result<Added, Error>> + Send + use<'_, K> {
+        self.add_within(key, by, .., options)
+    }
+
+    /// Like [`Client::add`], but fails with `OUT_OF_BOUNDS`, without effect, unless the sum lies within `bounds`. The
+    /// error's metadata `value` has the counter's current value.
+    ///
+    /// Concurrent calls never conflict. An `async` keyspace with several zones rejects any bound.
+    pub fn add_within<K: AsRef<[u8]>, B: RangeBounds<i64>>(
+        &self,
+        key: K,
+        by: i64,
+        bounds: B,
+        options: &WriteOptions,
+    ) -> impl Future<Output = Result<Added, Error>> + Send + use<'_, K, B> {
         let (key, options) = (copy_bytes(key), options.clone());
+        let bounds = sum_bounds::to_wire(None, &bounds);
         async move {
             check_supported_options(&options)?;
             let tokens = self.request_tokens(&options.session);
-            let add = Operation::Add(wire::Add {
+            let add = wire::Add {
                 expires_at_ms: 0,
                 key: key.clone(),
                 by,
@@ -53,7 +70,16 @@ impl Client {
                 ttl_ms: ttl_ms(options.ttl),
                 session: tokens.token.as_bytes().clone(),
                 renews: false,
-            });
+            };
+            let add = if sum_bounds::is_unbounded(&bounds) {
+                Operation::Add(add)
+            } else {
+                let write = Some(wire::bounded_write::Write::Add(add));
+                Operation::BoundedWrite(wire::BoundedWrite {
+                    write,
+                    bounds: vec![bounds],
+                })
+            };
             let Outcome::Write(write) = self.operate(add).await? else {
                 return Err(wrong_result_type());
             };
@@ -125,6 +151,26 @@ impl Keyspace {
     /// ```
     pub async fn add(&self, key: impl AsRef<[u8]>, by: i64) -> Result<i64, Error> {
         let added = self.client().add(key, by, &WriteOptions::default());
+        Ok(added.await?.sum)
+    }
+
+    /// Adds `by` to a counter if the sum lies within `bounds`, and returns it; see [`Client::add_within`].
+    ///
+    /// ```no_run
+    /// # async fn example(stock: meridian_client::Keyspace) -> Result<(), meridian_client::Error> {
+    /// let left = stock.add_within("lamp", -1, 0..).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub async fn add_within(
+        &self,
+        key: impl AsRef<[u8]>,
+        by: i64,
+        bounds: impl RangeBounds<i64>,
+    ) -> Result<i64, Error> {
+        let added = self
+            .client()
+            .add_within(key, by, bounds, &WriteOptions::default());
         Ok(added.await?.sum)
     }
 

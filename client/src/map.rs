@@ -15,6 +15,7 @@ use crate::key_operations::copy_bytes;
 use crate::keyspace::Keyspace;
 use crate::options::{WireIntent, WriteOptions, millis};
 use crate::results::Written;
+use crate::sum_bounds;
 use crate::tokens_and_op_ids::OpId;
 
 /// A set of changes to the fields of one map, applied atomically by [`Keyspace::change_fields`].
@@ -25,6 +26,7 @@ use crate::tokens_and_op_ids::OpId;
 pub struct Fields {
     pub(crate) changes: BTreeMap<Bytes, Change>,
     pub(crate) expires_at_ms: Option<u64>,
+    pub(crate) bounds: Vec<wire::Bounds>,
 }
 
 impl Fields {
@@ -54,6 +56,22 @@ impl Fields {
         self.with(name, Change::Add(by))
     }
 
+    /// Like [`Fields::add`], but the whole write fails with `OUT_OF_BOUNDS` unless the sum lies within `bounds`; see
+    /// [`Client::add_within`].
+    pub fn add_within(
+        self,
+        name: impl AsRef<[u8]>,
+        by: i64,
+        bounds: impl std::ops::RangeBounds<i64>,
+    ) -> Self {
+        let bounds = sum_bounds::to_wire(Some(copy_bytes(&name)), &bounds);
+        let mut fields = self.add(name, by);
+        fields
+            .bounds
+            .extend(Some(bounds).filter(|bounds| !sum_bounds::is_unbounded(bounds)));
+        fields
+    }
+
     /// Sets the expiry time of the map, in milliseconds since the Unix epoch. It takes precedence
     /// over the TTL in the write options.
     pub const fn until(mut self, expires_at_ms: Option<u64>) -> Self {
@@ -62,6 +80,8 @@ impl Fields {
     }
 
     fn with(mut self, name: impl AsRef<[u8]>, change: Change) -> Self {
+        self.bounds
+            .retain(|bounds| bounds.field.as_deref() != Some(name.as_ref()));
         self.changes.insert(copy_bytes(name), change);
         self
     }
@@ -125,7 +145,8 @@ impl Client {
                 context,
                 expected,
             } = options.intent.to_wire();
-            let change = Operation::ChangeFields(wire::ChangeFields {
+            let bounds = fields.bounds.clone();
+            let change = wire::ChangeFields {
                 key: key.clone(),
                 expires_at_ms: fields.expires_at_ms.unwrap_or(0),
                 renews: options.ttl.is_some() || fields.expires_at_ms.is_some(),
@@ -137,7 +158,13 @@ impl Client {
                 ttl_ms: options.ttl.map_or(0, |ttl| millis(ttl).max(1)),
                 session: tokens.token.as_bytes().clone(),
                 expected,
-            });
+            };
+            let change = if bounds.is_empty() {
+                Operation::ChangeFields(change)
+            } else {
+                let write = Some(wire::bounded_write::Write::ChangeFields(change));
+                Operation::BoundedWrite(wire::BoundedWrite { write, bounds })
+            };
             let Outcome::Write(write) = self.operate(change).await? else {
                 return Err(wrong_result_type());
             };

@@ -90,6 +90,8 @@ reasons! {
     /// The request, such as finishing an upgrade, needs all nodes to run the new release, but some
     /// are older or not connected.
     NODES_BEHIND,
+    /// An increment would take a counter outside its bounds. The metadata `value` has its current value.
+    OUT_OF_BOUNDS,
     /// The node has not joined the cluster yet, or was started with an outdated data directory.
     NOT_ADMITTED,
     /// The key cannot be used as a counter, because its value is not an integer or it has

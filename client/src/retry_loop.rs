@@ -56,6 +56,8 @@ pub(crate) struct RetryLoop<'a> {
     /// The `CORRUPTION` error from the client's zone, if the read is being retried in another zone
     /// because of it. It is reported if the retry fails too.
     corruption_error: Option<Error>,
+    /// Whether the last attempt has gone to a zone that no longer serves the keyspace.
+    has_moved: bool,
 }
 
 impl<'a> RetryLoop<'a> {
@@ -78,6 +80,7 @@ impl<'a> RetryLoop<'a> {
             attempts: 0,
             failures: FailedAttempts::default(),
             corruption_error: None,
+            has_moved: false,
         }
     }
 
@@ -107,6 +110,9 @@ impl<'a> RetryLoop<'a> {
                 continue;
             }
 
+            if std::mem::take(&mut self.has_moved) && !self.time_left().is_zero() {
+                continue;
+            }
             self.failures.record(&error);
             if self.try_redirect(&error) || self.try_leave_corrupt_zone(&error) {
                 continue;
@@ -134,6 +140,7 @@ impl<'a> RetryLoop<'a> {
             Some(ShardRef::Shard(shard)) => Some(shard),
             None => None,
         };
+        self.inner.check_route(&routes, self.keyspace)?;
         let node = self.choose_node(&routes, shard)?;
         self.attempts += 1;
         let started = Instant::now();
@@ -168,6 +175,9 @@ impl<'a> RetryLoop<'a> {
 
         if let Err(error) = &result {
             self.tried.push(node.addr.clone());
+            let is_local = node.zone == routes.zone_for(self.keyspace);
+            self.has_moved =
+                is_local && Box::pin(self.inner.has_moved(self.keyspace, &node.zone, error)).await;
             if error.reason() == reason::NOT_ADMITTED {
                 // The node may have been removed from the cluster, and its zone rebuilt with other
                 // nodes.
@@ -195,7 +205,7 @@ impl<'a> RetryLoop<'a> {
             && error.effect() != Effect::None
             && self.inner.is_proxied()
         {
-            self.scope = if node.zone == routes.local_zone {
+            self.scope = if node.zone == routes.zone_for(self.keyspace) {
                 RoutingScope::AnyZoneIfSync
             } else {
                 RoutingScope::Zone(node.zone.clone())
@@ -212,13 +222,13 @@ impl<'a> RetryLoop<'a> {
         routes: &'r RoutingTable,
         shard: Option<u32>,
     ) -> Result<&'r RouteNode, Error> {
-        let no_node_error = || Error::no_node_in(&routes.local_zone);
+        let no_node_error = || Error::no_node_in(routes.zone_for(self.keyspace));
         if self.attempts == 0 {
             let first = routes.first_candidate(self.keyspace, shard, &self.scope, self.rotation);
             return first.ok_or_else(no_node_error);
         }
         let mut order = routes.candidates(self.keyspace, shard, &self.scope, self.rotation);
-        let is_local = |node: &&RouteNode| node.zone == routes.local_zone;
+        let is_local = |node: &&RouteNode| node.zone == routes.zone_for(self.keyspace);
         let is_local_reachable = order
             .iter()
             .any(|node| is_local(node) && !node.link.is_suspect());
@@ -311,8 +321,8 @@ impl<'a> RetryLoop<'a> {
         let mut nodes = routes
             .candidates(self.keyspace, None, &self.scope, 0)
             .into_iter();
-        let Some(other) =
-            nodes.find(|node| node.zone != routes.local_zone && !node.link.is_suspect())
+        let Some(other) = nodes
+            .find(|node| node.zone != routes.zone_for(self.keyspace) && !node.link.is_suspect())
         else {
             return false;
         };
@@ -380,7 +390,7 @@ impl<'a> RetryLoop<'a> {
         let zone = if let RoutingScope::Zone(zone) = self.scope {
             zone
         } else {
-            self.inner.routes().local_zone.clone()
+            self.inner.routes().zone_for(self.keyspace).to_owned()
         };
         error.with_metadata("sent_to_zone", zone)
     }
@@ -402,14 +412,17 @@ fn check_size(operation: &Operation) -> Result<(), Error> {
         return Ok(());
     }
     let reason = match operation {
-        Operation::Put(_) | Operation::ChangeFields(_) | Operation::ChangeMembers(_) => {
-            reason::VALUE_TOO_LARGE
-        }
+        Operation::Put(_)
+        | Operation::ChangeFields(_)
+        | Operation::ChangeMembers(_)
+        | Operation::BoundedWrite(_) => reason::VALUE_TOO_LARGE,
         Operation::Transact(_) | Operation::Validate(_) => reason::TRANSACTION_TOO_LARGE,
         Operation::Get(_)
         | Operation::Delete(_)
         | Operation::Add(_)
         | Operation::Expire(_)
+        | Operation::DescendingScan(_)
+        | Operation::ReservingGet(_)
         | Operation::Scan(_) => reason::KEY_TOO_LARGE,
     };
     let message = format!(
@@ -427,8 +440,13 @@ fn waits_for_other_zones(operation: &Operation) -> bool {
         Operation::Expire(expire) => expire.level,
         Operation::ChangeFields(change) => change.level,
         Operation::ChangeMembers(change) => change.level,
+        Operation::BoundedWrite(bounded) => bounded.level(),
         Operation::Transact(_) => None,
-        Operation::Get(_) | Operation::Scan(_) | Operation::Validate(_) => {
+        Operation::ReservingGet(_) => return true,
+        Operation::Get(_)
+        | Operation::Scan(_)
+        | Operation::DescendingScan(_)
+        | Operation::Validate(_) => {
             return on_behind_policy(operation) == Some(wire::OnBehind::Wait.into());
         }
     };
@@ -440,7 +458,7 @@ fn waits_for_other_zones(operation: &Operation) -> bool {
 fn on_behind_policy(operation: &Operation) -> Option<i32> {
     let level = match operation {
         Operation::Get(get) => get.level.as_ref(),
-        Operation::Scan(scan) => scan.level.as_ref(),
+        Operation::Scan(scan) | Operation::DescendingScan(scan) => scan.level.as_ref(),
         Operation::Put(_)
         | Operation::Delete(_)
         | Operation::Add(_)
@@ -448,6 +466,8 @@ fn on_behind_policy(operation: &Operation) -> Option<i32> {
         | Operation::ChangeFields(_)
         | Operation::ChangeMembers(_)
         | Operation::Transact(_)
+        | Operation::BoundedWrite(_)
+        | Operation::ReservingGet(_)
         | Operation::Validate(_) => None,
     };
     let session = level.filter(|level| level.kind == i32::from(wire::read_level::Kind::Session));
@@ -483,13 +503,18 @@ fn is_linearizable(level: wire::ReadLevel) -> bool {
 
 fn is_read(operation: &Operation) -> bool {
     match operation {
-        Operation::Get(_) | Operation::Scan(_) | Operation::Validate(_) => true,
+        Operation::Get(_)
+        | Operation::Scan(_)
+        | Operation::DescendingScan(_)
+        | Operation::ReservingGet(_)
+        | Operation::Validate(_) => true,
         Operation::Put(_)
         | Operation::Delete(_)
         | Operation::Add(_)
         | Operation::Expire(_)
         | Operation::ChangeFields(_)
         | Operation::ChangeMembers(_)
+        | Operation::BoundedWrite(_)
         | Operation::Transact(_) => false,
     }
 }
@@ -507,7 +532,9 @@ fn target_shard(operation: &Operation) -> Option<ShardRef<'_>> {
         Operation::ChangeMembers(change) => Some(ShardRef::Key(&change.key)),
         Operation::Transact(transact) => shard_for_transact(transact),
         Operation::Validate(validate) => shard_for_compare(&validate.compare),
-        Operation::Scan(_) => None,
+        Operation::BoundedWrite(bounded) => bounded.key().map(|key| ShardRef::Key(key)),
+        Operation::ReservingGet(get) => Some(ShardRef::Key(&get.key)),
+        Operation::Scan(_) | Operation::DescendingScan(_) => None,
     }
 }
 
@@ -521,7 +548,12 @@ fn op_id_mut(operation: &mut Operation) -> Option<&mut Option<wire::OpId>> {
         Operation::ChangeFields(change) => Some(&mut change.op_id),
         Operation::ChangeMembers(change) => Some(&mut change.op_id),
         Operation::Transact(transact) => Some(&mut transact.op_id),
-        Operation::Get(_) | Operation::Scan(_) | Operation::Validate(_) => None,
+        Operation::BoundedWrite(bounded) => bounded.op_id_mut(),
+        Operation::Get(_)
+        | Operation::Scan(_)
+        | Operation::DescendingScan(_)
+        | Operation::ReservingGet(_)
+        | Operation::Validate(_) => None,
     }
 }
 
@@ -542,7 +574,8 @@ pub(crate) fn can_fail_over(operation: &Operation) -> bool {
         Operation::Get(get) => !get.stamped && get.view.is_empty(),
         Operation::Put(put) => put.lease.is_none() && unconditional(put.intent),
         Operation::Delete(delete) => unconditional(delete.intent),
-        Operation::Scan(scan) => {
+        Operation::ReservingGet(get) => !get.stamped,
+        Operation::Scan(scan) | Operation::DescendingScan(scan) => {
             scan.page_token.is_empty() && !scan.stamped && scan.view.is_empty()
         }
         // Another zone would count an add a second time. A TTL change or a field change depends on
@@ -552,6 +585,7 @@ pub(crate) fn can_fail_over(operation: &Operation) -> bool {
         | Operation::ChangeFields(_)
         | Operation::ChangeMembers(_)
         | Operation::Transact(_)
+        | Operation::BoundedWrite(_)
         | Operation::Validate(_) => false,
     }
 }

@@ -1,5 +1,5 @@
-//! The routing table: the last known topology and the presumed shard leaders in the client's zone
-//! (the local zone).
+//! The routing table: the last known topology, and the presumed shard leaders in each keyspace's *local zone*.
+//! That is the client's zone or, if it does not store the keyspace, the nearest one that does.
 //!
 //! Leader hints may be out of date at any time. This is safe, because nodes forward requests to the
 //! leader and responses correct the hints.
@@ -30,6 +30,10 @@ pub(crate) struct RouteNode {
 }
 
 struct KeyspaceRoutes {
+    /// The zones that store the keyspace. Empty if the topology does not name them.
+    zones: Vec<String>,
+    local_zone: String,
+    has_strict_zones: bool,
     shards: u32,
     has_hash_tags: bool,
     /// Whether each shard is one Raft group across zones. If so, no node of a partitioned zone can
@@ -100,6 +104,13 @@ impl RoutingTable {
         let keyspaces = topology.keyspaces.iter().map(|keyspace| {
             let leaders = (0..keyspace.shards.max(1)).map(|_| AtomicUsize::new(UNKNOWN_LEADER));
             let routes = KeyspaceRoutes {
+                zones: keyspace
+                    .policy
+                    .iter()
+                    .flat_map(|policy| policy.zones.clone())
+                    .collect(),
+                local_zone: local_zone.clone(),
+                has_strict_zones: keyspace.strict_zones,
                 shards: keyspace.shards.max(1),
                 has_hash_tags: keyspace.hash_tags,
                 spans_zones: keyspace.mode == "sync",
@@ -108,17 +119,68 @@ impl RoutingTable {
             (keyspace.name.clone(), routes)
         });
         let routes = Self {
+            keyspaces: keyspaces.collect(),
             local_zone,
             local_node_count,
-            keyspaces: keyspaces.collect(),
             nodes,
         };
+        routes.record_leaders(topology);
+        Ok(routes)
+    }
+
+    fn record_leaders(&self, topology: &TopologyResponse) {
         for leader in &topology.leaders {
-            if leader.zone.is_empty() || leader.zone == routes.local_zone {
-                routes.record_leader(&leader.keyspace, Some(leader.shard), &leader.node);
+            if leader.zone.is_empty() || leader.zone == self.zone_for(&leader.keyspace) {
+                self.record_leader(&leader.keyspace, Some(leader.shard), &leader.node);
             }
         }
-        Ok(routes)
+    }
+
+    /// Routes the keyspaces that the client's zone does not store to the nearest of their zones. A choice of the
+    /// `previous` table stays, because locks and transactions of an `async` keyspace belong to one zone.
+    pub(crate) fn route_to_nearest_zones(
+        &mut self,
+        topology: &TopologyResponse,
+        previous: Option<&Self>,
+    ) {
+        for (name, routes) in &mut self.keyspaces {
+            if routes.zones.contains(&self.local_zone) {
+                continue;
+            }
+            let earlier = previous.map(|previous| previous.zone_for(name));
+            let zones = routes
+                .zones
+                .iter()
+                .filter(|zone| !is_witness(topology, zone));
+            let nearest = zones.min_by_key(|zone| {
+                (
+                    earlier != Some(zone.as_str()),
+                    distance(topology, &self.local_zone, zone),
+                )
+            });
+            if let Some(nearest) = nearest {
+                routes.local_zone.clone_from(nearest);
+                routes
+                    .leaders
+                    .iter()
+                    .for_each(|leader| leader.store(UNKNOWN_LEADER, Ordering::Relaxed));
+            }
+        }
+        self.record_leaders(topology);
+    }
+
+    /// Returns the local zone of `keyspace`.
+    pub(crate) fn zone_for(&self, keyspace: &str) -> &str {
+        self.keyspaces
+            .get(keyspace)
+            .map_or(&self.local_zone, |routes| &routes.local_zone)
+    }
+
+    /// Returns whether the data of `keyspace` must not pass through other zones than its own.
+    pub(crate) fn has_strict_zones(&self, keyspace: &str) -> bool {
+        self.keyspaces
+            .get(keyspace)
+            .is_some_and(|routes| routes.has_strict_zones)
     }
 
     pub(crate) const fn has_local_nodes(&self) -> bool {
@@ -143,11 +205,14 @@ impl RoutingTable {
         routes.is_some_and(|routes| routes.spans_zones)
     }
 
-    /// Records `node` as the leader of a shard. Nodes outside the client's zone are ignored.
+    /// Records `node` as the leader of a shard. Nodes outside the keyspace's local zone are ignored.
     /// Returns whether the table named another node as the leader.
     pub(crate) fn record_leader(&self, keyspace: &str, shard: Option<u32>, node: &str) -> bool {
-        let position = self.nodes.iter().position(|known| known.name == node);
-        let Some(position) = position.filter(|index| *index < self.local_node_count) else {
+        let position = self
+            .nodes
+            .iter()
+            .position(|known| known.name == node && known.zone == self.zone_for(keyspace));
+        let Some(position) = position else {
             return false;
         };
         let changed = self
@@ -163,7 +228,7 @@ impl RoutingTable {
 
     fn leader(&self, keyspace: &str, shard: Option<u32>) -> Option<usize> {
         let leader = self.leader_cell(keyspace, shard)?.load(Ordering::Relaxed);
-        (leader < self.local_node_count).then_some(leader)
+        (leader != UNKNOWN_LEADER).then_some(leader)
     }
 
     /// Returns the node to try first, or `None` if no node is eligible. This is the presumed
@@ -198,8 +263,8 @@ impl RoutingTable {
     /// try them.
     ///
     /// The shard's presumed leader comes first, then the other nodes of the client's zone, with the
-    /// unready ones last. With [`RoutingScope::AnyZone`], the nodes of other zones follow, except those
-    /// of witness zones, which serve no keys.
+    /// unready ones last. With [`RoutingScope::AnyZone`], the nodes of the keyspace's other zones follow,
+    /// except those of a witness, which serves no keys.
     pub(crate) fn candidates(
         &self,
         keyspace: &str,
@@ -207,9 +272,6 @@ impl RoutingTable {
         scope: &RoutingScope,
         rotation: usize,
     ) -> Vec<&RouteNode> {
-        let (local, remote) = self
-            .nodes
-            .split_at(self.local_node_count.min(self.nodes.len()));
         if let RoutingScope::Zone(zone) = scope {
             return self
                 .nodes
@@ -217,25 +279,57 @@ impl RoutingTable {
                 .filter(|node| node.zone == *zone)
                 .collect();
         }
-        let leader = self.leader(keyspace, shard);
-        let offset = rotation.checked_rem(local.len()).unwrap_or(0);
-        let mut order: Vec<&RouteNode> = local
+        let (local_zone, leader) = (self.zone_for(keyspace), self.leader(keyspace, shard));
+        let mut order: Vec<&RouteNode> = self
+            .nodes
             .iter()
-            .cycle()
-            .skip(offset)
-            .take(local.len())
+            .filter(|node| node.zone == local_zone)
             .collect();
-        if let Some(leader) = leader.and_then(|index| local.get(index)) {
+        let offset = rotation.checked_rem(order.len()).unwrap_or(0);
+        order.rotate_left(offset);
+        if let Some(leader) = leader.and_then(|index| self.nodes.get(index)) {
             order.sort_by_key(|node| node.name != leader.name);
         }
         // The keys are cached, because a health check may change them during the sort.
         order.sort_by_cached_key(|node| node.link.is_unready());
         let is_sync_failover = *scope == RoutingScope::AnyZoneIfSync && self.spans_zones(keyspace);
         if *scope == RoutingScope::AnyZone || is_sync_failover {
-            order.extend(remote.iter().filter(|node| !node.is_witness));
+            let zones = self
+                .keyspaces
+                .get(keyspace)
+                .map_or(&[][..], |routes| &routes.zones);
+            let stores = |node: &&RouteNode| {
+                !node.is_witness && (zones.is_empty() || zones.contains(&node.zone))
+            };
+            order.extend(
+                self.nodes
+                    .iter()
+                    .filter(|node| node.zone != local_zone)
+                    .filter(stores),
+            );
         }
         order
     }
+}
+
+/// Ranks the zone `to` for a client in `from`: by its region, and then by the round trip, if `topology` is from there.
+/// The round trip is rounded, so that the clients of a zone agree on the nearest.
+fn distance(topology: &TopologyResponse, from: &str, to: &str) -> (bool, u32) {
+    const RESOLUTION_MS: u32 = 10;
+    let find = |name: &str| topology.zones.iter().find(|zone| zone.name == name);
+    let region = |name| {
+        find(name)
+            .map(|zone| &zone.region)
+            .filter(|region| !region.is_empty())
+    };
+
+    let round_trip_ms = find(to)
+        .and_then(|zone| zone.round_trip_ms)
+        .filter(|_| topology.zone == from);
+    (
+        region(from).is_none() || region(from) != region(to),
+        round_trip_ms.unwrap_or(u32::MAX) / RESOLUTION_MS,
+    )
 }
 
 /// Returns whether a zone is a witness, which votes in Raft groups but serves no keys.
@@ -425,6 +519,54 @@ mod tests {
         let routes = RoutingTable::new(&topology, None, link_to).unwrap();
         assert!(routes.spans_zones("ledger"));
         assert!(!routes.spans_zones("default") && !routes.spans_zones("elsewhere"));
+    }
+
+    /// Returns a topology from zone a, whose keyspace `eu` is stored only in the zones b and c.
+    fn topology_with_round_trips(to_b_ms: u32, to_c_ms: u32) -> TopologyResponse {
+        let mut topology = topology();
+        topology.zone = "a".to_owned();
+        topology.zones[1].round_trip_ms = Some(to_b_ms);
+        topology.zones.push(Zone {
+            name: "c".to_owned(),
+            round_trip_ms: Some(to_c_ms),
+            ..Zone::default()
+        });
+        topology.nodes.push(Node {
+            id: 5,
+            name: "c1".to_owned(),
+            zone: "c".to_owned(),
+            addr: "127.0.0.1:5".to_owned(),
+            ..Node::default()
+        });
+        let policy = meridian_proto::admin::v1::Policy {
+            zones: vec!["b".to_owned(), "c".to_owned()],
+            ..Default::default()
+        };
+        topology.keyspaces.push(Keyspace {
+            name: "eu".to_owned(),
+            policy: Some(policy),
+            ..Keyspace::default()
+        });
+        topology
+    }
+
+    #[tokio::test]
+    async fn keyspace_is_routed_only_to_its_own_zones_and_stays_with_the_nearest() {
+        let (first, later) = (
+            topology_with_round_trips(90, 30),
+            topology_with_round_trips(30, 90),
+        );
+        let mut routes = RoutingTable::new(&first, None, link_to).unwrap();
+        routes.route_to_nearest_zones(&first, None);
+        assert_eq!(
+            names(routes.candidates("eu", None, &RoutingScope::AnyZone, 0)),
+            ["c1", "b1", "b2"]
+        );
+        assert_eq!(routes.zone_for("default"), "a");
+
+        let mut refreshed = RoutingTable::new(&later, None, link_to).unwrap();
+        refreshed.route_to_nearest_zones(&later, Some(&routes));
+        assert_eq!(refreshed.zone_for("eu"), "c");
     }
 
     #[tokio::test]

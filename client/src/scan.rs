@@ -3,6 +3,7 @@
 use az::SaturatingAs;
 use bytes::Bytes;
 use futures::{Stream, TryStreamExt as _, stream};
+use meridian_proto::kv::v1::operation::Operation;
 
 use crate::client::Client;
 use crate::entry::Entry;
@@ -14,6 +15,10 @@ use crate::tokens_and_op_ids::SessionToken;
 
 /// Maximum number of entries that a node returns in one page.
 pub(crate) const PAGE_KEYS_MAX: u32 = 1000;
+
+/// Without a page size, the first page has a node's default of 100 entries, and each later one this many times more.
+const PAGE_KEYS_FIRST: u32 = 100;
+const PAGE_GROWTH: u32 = 4;
 
 /// A paginated scan of a key range, returned by [`Client::scan`].
 ///
@@ -30,6 +35,9 @@ pub struct Scan {
     /// data.
     view: Bytes,
     large_maps: bool,
+    is_descending: bool,
+    /// The size of the next page, unless the query has one.
+    page_keys: u32,
     /// The number of entries that the scan may still return.
     remaining: usize,
     done: bool,
@@ -53,6 +61,8 @@ impl Scan {
             zone: None,
             view: Bytes::new(),
             large_maps: false,
+            is_descending: false,
+            page_keys: 0,
             remaining: usize::MAX,
             done: false,
         }
@@ -80,6 +90,16 @@ impl Scan {
     #[must_use]
     pub fn with_large_maps(self, large_maps: bool) -> Self {
         Self { large_maps, ..self }
+    }
+
+    /// Sets whether the scan starts at the end of its range, and returns the keys in descending order. Call it before
+    /// the first page is fetched.
+    #[must_use]
+    pub fn with_descending(self, is_descending: bool) -> Self {
+        Self {
+            is_descending,
+            ..self
+        }
     }
 
     /// Ends the scan after `limit` entries. Call it before the first page is fetched.
@@ -120,7 +140,19 @@ impl Scan {
         let mut scan = self.query.to_wire(self.token.clone());
         scan.view = self.view.clone();
         scan.large_maps = self.large_maps;
-        let response = self.client.scan_page(scan, self.zone.as_deref()).await?;
+        if scan.limit == 0 {
+            scan.limit = self.page_keys;
+        }
+        let operation = if self.is_descending {
+            Operation::DescendingScan(scan)
+        } else {
+            Operation::Scan(scan)
+        };
+        let response = self
+            .client
+            .scan_page(operation, self.zone.as_deref())
+            .await?;
+        self.page_keys = (self.page_keys.max(PAGE_KEYS_FIRST) * PAGE_GROWTH).min(PAGE_KEYS_MAX);
         if self.zone.is_none() {
             self.zone = response.served_by.as_ref().map(|by| by.zone.clone());
         }

@@ -25,7 +25,8 @@ impl SyncFailover {
         keyspace: &str,
         scope: &RoutingScope,
     ) -> Option<Self> {
-        let is_needed = *scope == RoutingScope::AnyZoneIfSync && node.zone != routes.local_zone;
+        let is_needed =
+            *scope == RoutingScope::AnyZoneIfSync && node.zone != routes.zone_for(keyspace);
         is_needed.then(|| Self {
             keyspace: format!("{keyspace}{SYNC_ONLY_SUFFIX}"),
         })

@@ -64,9 +64,10 @@ where
         Some(_) => inner.sync_scope(),
         None => RoutingScope::Local,
     };
+    inner.check_route(&routes, keyspace)?;
     let mut candidates = routes.candidates(keyspace, None, &scope, choice.rotation);
     candidates.sort_by_key(|node| (node.link.is_suspect(), node.name != choice.name));
-    let no_node_error = || Error::no_node_in(&routes.local_zone);
+    let no_node_error = || Error::no_node_in(routes.zone_for(keyspace));
     let node = candidates.first().ok_or_else(no_node_error)?;
 
     let failover = SyncFailover::at(node, &routes, keyspace, &scope);

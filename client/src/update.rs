@@ -26,8 +26,10 @@ use crate::key_operations::copy_bytes;
 use crate::keyspace::Keyspace;
 use crate::options::{Intent, ReadLevel, ReadOptions, WriteOptions};
 use crate::reason;
+use crate::reservation::Reservation;
 use crate::results::Written;
 use crate::retry::backoff;
+use crate::tokens_and_op_ids::OpId;
 use crate::update_change::Change;
 
 impl Keyspace {
@@ -39,6 +41,8 @@ impl Keyspace {
     /// Because the closure can run several times, it must borrow or clone its captured values
     /// (`|_| &name`). A concurrent write in another zone becomes a sibling, which the next update
     /// receives.
+    ///
+    /// From the second attempt on, the clients that contend for the key take turns.
     ///
     /// Returns `None` if `change` returned [`Change::Keep`].
     ///
@@ -62,18 +66,31 @@ impl Keyspace {
     pub async fn update<C: Into<Change>>(
         &self,
         key: impl AsRef<[u8]>,
+        change: impl FnMut(&Entry) -> C,
+    ) -> Result<Option<Written>, Error> {
+        self.update_with_op_id(key, None, change).await
+    }
+
+    /// Like [`Keyspace::update`], but retries the update whose [`Error::op_id`] is `op_id`, so that it takes effect once.
+    ///
+    /// If it has already taken effect, `change` is still called, but its result is discarded.
+    pub async fn update_with_op_id<C: Into<Change>>(
+        &self,
+        key: impl AsRef<[u8]>,
+        mut op_id: Option<OpId>,
         mut change: impl FnMut(&Entry) -> C,
     ) -> Result<Option<Written>, Error> {
         let key = copy_bytes(key);
         let client = self.client().waiting_for_rate_limit();
         let deadline = Instant::now() + client.timeout();
         let mut read = self.read_options().clone();
-        let (mut round, mut newer) = (0, None);
+        let (mut round, mut newer, mut has_lost) = (0, None, false);
         loop {
             round += 1;
-            let entry = match newer.take() {
-                Some(entry) => entry,
-                None => client.entry(&key, &read).await?,
+            let (entry, turn) = match newer.take() {
+                Some(entry) => (entry, None),
+                None if has_lost => Box::pin(client.entry_in_turn(&key, &read, &mut op_id)).await?,
+                None => (client.entry(&key, &read).await?, None),
             };
             let decided = change(&entry).into();
             if matches!(decided, Change::Keep) && read.level == ReadLevel::Eventual {
@@ -84,7 +101,10 @@ impl Keyspace {
                 }
             }
 
-            let error = match client.replace(&entry, decided).await {
+            if let Some(turn) = turn.filter(|_| !matches!(decided, Change::Keep)) {
+                turn.mark_used();
+            }
+            let error = match client.replace(&entry, decided, op_id).await {
                 Err(error) if error.reason() == reason::VERSION_MISMATCH => error,
                 result => return result,
             };
@@ -95,12 +115,30 @@ impl Keyspace {
             sleep(wait).await;
             // Retry with a linearizable read, regardless of the keyspace's read level. A stale read
             // would cause the same version mismatch again.
-            read.level = ReadLevel::Linearizable;
+            (read.level, has_lost) = (ReadLevel::Linearizable, true);
         }
     }
 }
 
 impl Client {
+    /// Reads a contended key, if possible with a turn for the write `op_id`.
+    async fn entry_in_turn(
+        &self,
+        key: &bytes::Bytes,
+        read: &ReadOptions,
+        op_id: &mut Option<OpId>,
+    ) -> Result<(Entry, Option<Reservation>), Error> {
+        let write = self.op_id_or_fresh(*op_id).await?;
+        let Some((get, turn)) = self
+            .reserve(key.clone(), false, write, &read.session)
+            .await?
+        else {
+            return Ok((self.entry(key, read).await?, None));
+        };
+        *op_id = Some(write);
+        Ok((Entry::from_wire(key.clone(), get), Some(turn)))
+    }
+
     /// Reads the key of `seen` again, and returns its entry if that has changed.
     async fn newer_entry(&self, seen: &Entry, read: &ReadOptions) -> Result<Option<Entry>, Error> {
         match self.entry(&seen.key, read).await {
@@ -115,9 +153,15 @@ impl Client {
         }
     }
 
-    async fn replace(&self, read: &Entry, change: Change) -> Result<Option<Written>, Error> {
+    async fn replace(
+        &self,
+        read: &Entry,
+        change: Change,
+        op_id: Option<OpId>,
+    ) -> Result<Option<Written>, Error> {
         let mut options = WriteOptions {
             intent: Intent::IfContext(read.context.clone()),
+            op_id,
             ..WriteOptions::default()
         };
         let scope = Some(self.inner().widest_scope());

@@ -32,6 +32,7 @@ pub mod peer {
     }
 }
 
+mod bounded_write;
 mod members;
 pub mod proxy;
 pub mod retry;

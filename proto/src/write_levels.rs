@@ -15,6 +15,7 @@ impl Action {
             Kind::Expire(expire) => expire.level,
             Kind::ChangeFields(change) => change.level,
             Kind::ChangeMembers(change) => change.level,
+            Kind::BoundedWrite(bounded) => bounded.level(),
         }
     }
 }
@@ -33,6 +34,7 @@ impl Transact {
                 Kind::Expire(expire) => expire.level = level,
                 Kind::ChangeFields(change) => change.level = level,
                 Kind::ChangeMembers(change) => change.level = level,
+                Kind::BoundedWrite(bounded) => bounded.set_level(level),
             }
         }
         self

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from typing import Mapping, Optional
+from typing import Any, Mapping, Optional
 
 from . import _native, arguments
 from .arguments import AnyKey, Data, Time
+from .collections.operation import Operation
 from .options import ttl_millis
 
 
@@ -26,9 +27,12 @@ class BufferedWrites:
         """Deletes a key."""
         self._native.delete(arguments.key(key))
 
-    def add(self, key: Data, by: int = 1) -> None:
-        """Adds to a counter, which keeps its TTL. Concurrent adds conflict only if the transaction also reads the key."""
-        self._native.add(arguments.key(key), by)
+    def add(self, key: Data, by: int = 1, *, min: Optional[int] = None, max: Optional[int] = None) -> None:
+        """Adds to a counter, which keeps its TTL. Concurrent adds conflict only if the transaction also reads the key.
+
+        The commit raises `OutOfBounds` if the sum is below `min` or above `max`.
+        """
+        self._native.add(arguments.key(key), by, (min, max))
 
     def expire(self, key: Data, ttl: Optional[Time]) -> None:
         """Sets the TTL of a key, or removes it if `ttl` is `None`.
@@ -49,6 +53,12 @@ class BufferedWrites:
         """Deletes fields of a map."""
         self._native.write_fields(arguments.key(key), [(arguments.field(name), None) for name in names])
 
-    def add_to_field(self, key: Data, name: Data, by: int = 1) -> None:
-        """Adds to a counter field of a map."""
-        self._native.add_to_field(arguments.key(key), arguments.field(name), by)
+    def change_members(self, key: Data, operation: Operation[Any]) -> None:
+        """Changes a set, a sorted set or a list without reading it, so that concurrent changes do not conflict."""
+        self._native.change_members(arguments.key(key), operation.request)
+
+    def add_to_field(
+        self, key: Data, name: Data, by: int = 1, *, min: Optional[int] = None, max: Optional[int] = None
+    ) -> None:
+        """Adds to a counter field of a map, within bounds as for `add`."""
+        self._native.add_to_field(arguments.key(key), arguments.field(name), by, (min, max))

@@ -154,16 +154,19 @@ class Keyspace:
         key: Data,
         by: int = 1,
         *,
+        min: Optional[int] = None,
+        max: Optional[int] = None,
         ttl: Optional[Time] = None,
         level: Optional[WriteLevel] = None,
         op_id: Optional[str] = None,
     ) -> int:
         """Adds to a number, and returns the sum. What all zones add sums up.
 
+        min, max: raise `OutOfBounds` instead of writing a sum outside them. Not for several zones in `async` mode.
         ttl: of a number that begins with this add.
         """
         writing = options.writing(ttl=ttl, level=level, op_id=op_id)
-        return self._native.add(arguments.key(key), by, writing).wait()
+        return self._native.add(arguments.key(key), by, (min, max), writing).wait()
 
     def count(self, key: Data, *, level: Optional[ReadLevel] = None) -> int:
         """A number; 0 where the key holds nothing."""
@@ -250,21 +253,33 @@ class Keyspace:
         return self._native.write_fields(arguments.key(key), values, writing).wait()
 
     def add_to_field(
-        self, key: Data, name: Data, by: int = 1, *, level: Optional[WriteLevel] = None, op_id: Optional[str] = None
+        self,
+        key: Data,
+        name: Data,
+        by: int = 1,
+        *,
+        min: Optional[int] = None,
+        max: Optional[int] = None,
+        level: Optional[WriteLevel] = None,
+        op_id: Optional[str] = None,
     ) -> int:
         """Adds to the number of a field, and returns the sum. What all zones add sums up."""
         writing = options.writing(level=level, op_id=op_id)
-        return self._native.add_to_field(arguments.key(key), arguments.field(name), by, writing).wait()
+        call = self._native.add_to_field(arguments.key(key), arguments.field(name), by, (min, max), writing)
+        return call.wait()
 
-    def update(self, key: Data, change: Callable[[Entry], Said], *, keep_ttl: bool = False) -> Optional[Written]:
+    def update(
+        self, key: Data, change: Callable[[Entry], Said], *, keep_ttl: bool = False, op_id: Optional[str] = None
+    ) -> Optional[Written]:
         """Reads a key, asks `change` what it is to hold instead, and writes that in place of all that was read.
 
         When another write came first it begins anew, so `change` may be asked several times. It returns a value;
         `Put(value, ttl)`; `None` to delete the key; or the entry itself to leave it as it is. Then this returns `None`.
 
         keep_ttl: a plain value expires when the current one would have. Without it, the TTL is removed.
+        op_id: that of an error with an unknown outcome, so that the update takes effect once.
         """
-        written = self._native.update(arguments.key(key), asked(change, keep_ttl)).wait()
+        written = self._native.update(arguments.key(key), asked(change, keep_ttl), op_id).wait()
         return None if written is None else written_of(written)
 
     def scan(
@@ -277,10 +292,12 @@ class Keyspace:
         conflicts_only: bool = False,
         level: Optional[ReadLevel] = None,
         limit: Optional[int] = None,
+        descending: bool = False,
     ) -> Scan:
         """The entries whose keys begin so, in order, from `start` on and before `end`; at most `limit` of them."""
         keys = options.key_range(prefix, start, end)
-        scanning = options.Scanning(keys, keys_only, conflicts_only, read_level(level), options.scan_limit(limit))
+        limit = options.scan_limit(limit)
+        scanning = options.Scanning(keys, keys_only, conflicts_only, read_level(level), limit, bool(descending))
         return Scan(_native.Feed.entries(self._native, scanning))
 
     def parts(
@@ -336,7 +353,12 @@ class Keyspace:
         return Lock(self._native, arguments.data(name, "a name"), *times)
 
     def transaction(
-        self, *, timeout: Time = 10, operations_max: int = 128, level: Optional[WriteLevel] = None
+        self,
+        *,
+        timeout: Time = 10,
+        operations_max: int = 128,
+        level: Optional[WriteLevel] = None,
+        op_id: Optional[str] = None,
     ) -> Transaction:
         """Several keys as one: `with keyspace.transaction() as txn: …`
 
@@ -345,7 +367,7 @@ class Keyspace:
         """
         duration_ms = arguments.millis(timeout, "a timeout")
         operations = arguments.number(operations_max, "operations_max")
-        return Transaction(_native.Transaction(self._native, operations, duration_ms, write_level(level)))
+        return Transaction(_native.Transaction(self._native, operations, duration_ms, write_level(level), op_id))
 
     def transact(
         self,
@@ -354,17 +376,20 @@ class Keyspace:
         timeout: Time = 10,
         operations_max: int = 128,
         level: Optional[WriteLevel] = None,
+        op_id: Optional[str] = None,
     ) -> T:
         """Runs `body` in a transaction, and again when it met another one, so it should do nothing else.
 
-        Returns what it returns.
+        Returns what it returns. With the `op_id` of an error whose outcome is unknown, it takes effect once, provided
+        that it writes the same keys.
         """
         attempts = Attempts(timeout)
         while True:
             try:
                 with self.transaction(
-                    timeout=attempts.seconds_left, operations_max=operations_max, level=level
+                    timeout=attempts.seconds_left, operations_max=operations_max, level=level, op_id=op_id
                 ) as txn:
+                    attempts.begin(txn._native)
                     result = body(txn)
                     if inspect.iscoroutine(result):
                         result.close()

@@ -89,6 +89,15 @@ class TransactionConflict(ConditionNotMet):
     """A transaction met another one, or what it has read has changed. Nothing was done: run it again."""
 
 
+class OutOfBounds(ConditionNotMet):
+    """An increment would take a counter outside its `min` or `max`. Nothing was written."""
+
+    @property
+    def value(self) -> int:
+        """The counter's current value."""
+        return int(self.details["value"])
+
+
 class LockHeld(ConditionNotMet):
     """Another holds the lock."""
 
@@ -170,6 +179,7 @@ def check_all_written(failed: List[Tuple[bytes, MeridianError]], count: int) -> 
 _BY_REASON = {
     "COMPACTED": Compacted,
     "VERSION_MISMATCH": VersionMismatch,
+    "OUT_OF_BOUNDS": OutOfBounds,
     "CONFLICT": TransactionConflict,
     "LEASE_HELD": LockHeld,
     "LEASE_LOST": LockLost,

@@ -97,6 +97,7 @@ class Scanning(NamedTuple):
     conflicts_only: bool = False
     level: Optional[Level] = None
     limit: Optional[int] = None
+    descending: bool = False
 
 
 def scan_limit(limit: Optional[int]) -> Optional[int]:

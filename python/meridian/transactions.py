@@ -5,11 +5,12 @@ from __future__ import annotations
 import random
 import time
 from types import TracebackType
-from typing import Dict, List, Optional, Type
+from typing import Dict, List, Optional, Type, TypeVar
 
 from . import _native, arguments, options
 from .arguments import Data, Time
 from .buffered_writes import BufferedWrites
+from .collections.operation import Operation
 from .errors import TransactionConflict
 from .feeds import Scan
 from .results import Entry, entry_of
@@ -17,6 +18,8 @@ from .results import Entry, entry_of
 _ATTEMPTS_MAX = 16
 _WAIT_FIRST_S = 0.005
 _WAIT_MAX_S = 0.5
+
+T = TypeVar("T")
 
 
 class Transaction(BufferedWrites):
@@ -30,10 +33,30 @@ class Transaction(BufferedWrites):
         """What a key holds, with the transaction's own writes."""
         return entry_of(self._native.get(arguments.key(key)).wait())
 
-    def scan(self, prefix: Data = b"", *, start: Data = b"", end: Data = b"") -> List[Entry]:
-        """All entries whose keys begin so, in order. No key among them can appear, vanish or change unnoticed."""
-        keys = options.key_range(prefix, start, end)
-        return [entry_of(facts) for facts in self._native.scan(keys).wait()]
+    def scan(
+        self,
+        prefix: Data = b"",
+        *,
+        start: Data = b"",
+        end: Data = b"",
+        limit: Optional[int] = None,
+        descending: bool = False,
+    ) -> List[Entry]:
+        """All entries whose keys begin so, in order. No key among them can appear, vanish or change unnoticed.
+
+        With `descending` and a `limit`, only the end of the range is read.
+        """
+        keys, limit = options.key_range(prefix, start, end), options.scan_limit(limit)
+        if descending and limit is not None:
+            found = self._native.last(keys, limit).wait()
+        else:
+            found = self._native.scan(keys).wait()
+            found = (found[::-1] if descending else found)[:limit]
+        return [entry_of(facts) for facts in found]
+
+    def run(self, key: Data, operation: Operation[T]) -> T:
+        """Runs an operation on a set, a sorted set or a list. It reads the key; `change_members` does not."""
+        return operation.decode(*self._native.run(arguments.key(key), operation.request).wait())
 
     def fields(self, key: Data) -> Dict[bytes, bytes]:
         """Returns the fields of a map, including the transaction's own writes."""
@@ -61,6 +84,13 @@ class Attempts:
     def __init__(self, timeout: Time) -> None:
         self._until = time.monotonic() + arguments.millis(timeout, "a timeout") / 1000
         self._made = 1
+        self._last: Optional[_native.Transaction] = None
+
+    def begin(self, attempt: _native.Transaction) -> None:
+        """Lets an attempt take turns with other clients at the keys for which the previous one has lost."""
+        if self._last is not None:
+            attempt.continue_from(self._last)
+        self._last = attempt
 
     @property
     def seconds_left(self) -> float:
@@ -96,9 +126,18 @@ class View:
         """What a key held then."""
         return entry_of(self._open.get(arguments.key(key)).wait())
 
-    def scan(self, prefix: Data = b"", *, start: Data = b"", end: Data = b"") -> Scan:
+    def scan(
+        self,
+        prefix: Data = b"",
+        *,
+        start: Data = b"",
+        end: Data = b"",
+        limit: Optional[int] = None,
+        descending: bool = False,
+    ) -> Scan:
         """The entries of then whose keys begin so, in order."""
-        return Scan(self._open.scan(options.Scanning(options.key_range(prefix, start, end))))
+        keys, limit = options.key_range(prefix, start, end), options.scan_limit(limit)
+        return Scan(self._open.scan(options.Scanning(keys, limit=limit, descending=bool(descending))))
 
     def __enter__(self) -> View:
         self._view = _native.open_view(self._keyspace).wait()

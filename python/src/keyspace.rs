@@ -12,7 +12,8 @@ use crate::collections::{MemberRequest, to_pairs};
 use crate::connection::Connection;
 use crate::errors::ErrorValue;
 use crate::options::{
-    ConnectionSettings, ConsistencyLevel, WriteParams, field_changes, read_options, value_error,
+    ConnectionSettings, ConsistencyLevel, SumLimits, WriteParams, field_changes, read_options,
+    sum_range, value_error,
 };
 use crate::pending_call::Pending;
 use crate::results::{EntryDict, WriteResultDict};
@@ -196,10 +197,19 @@ impl Keyspace {
     }
 
     /// Adds `by` to a counter. The call resolves to the new value.
-    fn add(&self, key: Vec<u8>, by: i64, writing: WriteParams) -> PyResult<Pending> {
+    fn add(
+        &self,
+        key: Vec<u8>,
+        by: i64,
+        limits: SumLimits,
+        writing: WriteParams,
+    ) -> PyResult<Pending> {
         let (client, options) = (self.client()?, writing.options()?);
         Ok(Pending::new(async move {
-            Ok(client.add(key, by, &options).await?.sum)
+            Ok(client
+                .add_within(key, by, sum_range(limits), &options)
+                .await?
+                .sum)
         }))
     }
 
@@ -332,15 +342,24 @@ impl Keyspace {
         key: Vec<u8>,
         name: Vec<u8>,
         by: i64,
+        limits: SumLimits,
         writing: WriteParams,
     ) -> PyResult<Pending> {
-        self.change_fields(key, Fields::new().add(name, by), writing)
+        self.change_fields(
+            key,
+            Fields::new().add_within(name, by, sum_range(limits)),
+            writing,
+        )
     }
 
     /// Updates a key with the result of the callback `change`, and retries until no other write
     /// intervenes. The `update` module implements the callback protocol.
-    fn update(&self, key: Vec<u8>, change: Py<PyAny>) -> PyResult<Pending> {
-        Ok(update(self.client()?.into(), key, change))
+    fn update(&self, key: Vec<u8>, change: Py<PyAny>, op_id: Option<&str>) -> PyResult<Pending> {
+        let op_id = op_id
+            .map(str::parse)
+            .transpose()
+            .map_err(crate::options::value_error)?;
+        Ok(update(self.client()?.into(), key, op_id, change))
     }
 }
 

@@ -1,6 +1,7 @@
 //! Converts the options of a Python call to those of the Rust client. `meridian/options.py` builds
 //! these values from the caller's arguments and reports invalid ones.
 
+use std::ops::Bound;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -64,7 +65,18 @@ pub(crate) struct ScanParams {
     keys_only: bool,
     conflicts_only: bool,
     level: Option<ConsistencyLevel>,
-    pub(crate) limit: Option<usize>,
+    limit: Option<usize>,
+    descending: bool,
+}
+
+/// The inclusive minimum and maximum of a sum.
+pub(crate) type SumLimits = (Option<i64>, Option<i64>);
+
+pub(crate) fn sum_range((min, max): SumLimits) -> (Bound<i64>, Bound<i64>) {
+    (
+        min.map_or(Bound::Unbounded, Bound::Included),
+        max.map_or(Bound::Unbounded, Bound::Included),
+    )
 }
 
 impl ConnectionSettings {
@@ -170,7 +182,20 @@ impl From<KeyRangeParams> for KeyRange {
 }
 
 impl ScanParams {
-    pub(crate) fn query(self) -> PyResult<ScanQuery> {
+    /// Returns the scan that `start` creates from the query.
+    pub(crate) fn scan(
+        self,
+        start: impl FnOnce(ScanQuery) -> meridian_client::Scan,
+    ) -> PyResult<meridian_client::Scan> {
+        let (limit, descending) = (self.limit, self.descending);
+        let scan = start(self.query()?).with_descending(descending);
+        Ok(match limit {
+            Some(limit) => scan.with_limit(limit),
+            None => scan,
+        })
+    }
+
+    fn query(self) -> PyResult<ScanQuery> {
         let range = KeyRange::from(self.range);
         Ok(ScanQuery {
             prefix: range.prefix,

@@ -81,11 +81,10 @@ impl Feed {
     /// Returns a stream of the entries that a scan finds, in key order.
     #[staticmethod]
     fn entries(keyspace: &Keyspace, scanning: ScanParams) -> PyResult<Self> {
-        let (limit, scan) = (scanning.limit, keyspace.client()?.scan(scanning.query()?));
-        Ok(Self::from_scan(match limit {
-            Some(limit) => scan.with_limit(limit),
-            None => scan,
-        }))
+        let client = keyspace.client()?;
+        scanning
+            .scan(|query| client.scan(query))
+            .map(Self::from_scan)
     }
 
     /// Returns a stream of the changes to a key or a prefix, starting now or after the revision

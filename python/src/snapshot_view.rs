@@ -53,7 +53,8 @@ impl View {
     }
 
     fn scan(&self, scanning: ScanParams) -> PyResult<Feed> {
-        Ok(Feed::from_scan(self.shared_view()?.scan(scanning.query()?)))
+        let view = self.shared_view()?;
+        scanning.scan(|query| view.scan(query)).map(Feed::from_scan)
     }
 
     /// Releases the snapshot in the background. Without this, the nodes would keep it until it

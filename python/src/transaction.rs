@@ -6,9 +6,12 @@ use std::time::Duration;
 use meridian_client::{Error, Fields, KeyRange, Txn, TxnOptions};
 use pyo3::prelude::*;
 
+use crate::collections::{MemberRequest, to_pairs};
 use crate::errors::CallError;
 use crate::keyspace::Keyspace;
-use crate::options::{ConsistencyLevel, KeyRangeParams, field_changes};
+use crate::options::{
+    ConsistencyLevel, KeyRangeParams, SumLimits, field_changes, sum_range, value_error,
+};
 use crate::pending_call::Pending;
 use crate::results::EntryDict;
 use crate::runtime::ProcessLocal;
@@ -32,6 +35,7 @@ impl Transaction {
         operations_max: usize,
         duration_ms: u64,
         level: Option<ConsistencyLevel>,
+        op_id: Option<&str>,
     ) -> PyResult<Self> {
         let options = TxnOptions {
             operations_max,
@@ -42,7 +46,36 @@ impl Transaction {
         if let Some(level) = level {
             txn.set_level(level.to_write_level()?);
         }
+        if let Some(op_id) = op_id {
+            txn.set_op_id(op_id.parse().map_err(value_error)?);
+        }
         Ok(Self(ProcessLocal::new(txn)))
+    }
+
+    fn continue_from(&self, lost: &Self) -> PyResult<()> {
+        self.0.get()?.continue_from(lost.0.get()?);
+        Ok(())
+    }
+
+    /// Reads the last entries of a range. The call resolves to a list of them, in descending order.
+    fn last(&self, range: KeyRangeParams, limit: usize) -> PyResult<Pending> {
+        let (txn, range) = (self.0.get()?.clone(), KeyRange::from(range));
+        Ok(Pending::new(async move {
+            Ok(EntryDict::from_all(txn.last_entries(&range, limit).await?))
+        }))
+    }
+
+    fn run(&self, key: Vec<u8>, request: MemberRequest) -> PyResult<Pending> {
+        let (txn, operation) = (self.0.get()?.clone(), request.into_operation()?);
+        Ok(Pending::new(async move {
+            let result = txn.run(key, operation).await?;
+            Ok((result.count, to_pairs(result.members)))
+        }))
+    }
+
+    fn change_members(&self, key: Vec<u8>, request: MemberRequest) -> PyResult<()> {
+        let operation = request.into_operation()?;
+        self.buffer(|txn| txn.change_members(key, operation))
     }
 
     fn get(&self, key: Vec<u8>) -> PyResult<Pending> {
@@ -90,8 +123,8 @@ impl Transaction {
         self.buffer(|txn| txn.delete(key))
     }
 
-    fn add(&self, key: Vec<u8>, by: i64) -> PyResult<()> {
-        self.buffer(|txn| txn.add(key, by))
+    fn add(&self, key: Vec<u8>, by: i64, limits: SumLimits) -> PyResult<()> {
+        self.buffer(|txn| txn.add_within(key, by, sum_range(limits)))
     }
 
     fn expire(&self, key: Vec<u8>, ttl_ms: Option<u64>) -> PyResult<()> {
@@ -103,8 +136,16 @@ impl Transaction {
         self.buffer(|txn| txn.change_fields(key, field_changes(values)))
     }
 
-    fn add_to_field(&self, key: Vec<u8>, name: Vec<u8>, by: i64) -> PyResult<()> {
-        self.buffer(|txn| txn.change_fields(key, Fields::new().add(name, by)))
+    fn add_to_field(
+        &self,
+        key: Vec<u8>,
+        name: Vec<u8>,
+        by: i64,
+        limits: SumLimits,
+    ) -> PyResult<()> {
+        self.buffer(|txn| {
+            txn.change_fields(key, Fields::new().add_within(name, by, sum_range(limits)))
+        })
     }
 
     fn commit(&self) -> PyResult<Pending> {

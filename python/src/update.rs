@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use meridian_client::{Change, Entry, Keyspace};
+use meridian_client::{Change, Entry, Keyspace, OpId};
 use pyo3::IntoPyObjectExt as _;
 use pyo3::prelude::*;
 use tokio::task::block_in_place;
@@ -21,10 +21,15 @@ type UpdateCallbackResult = Option<(Option<Vec<u8>>, Option<u64>, bool)>;
 
 /// Updates `key` with the callback `change`. The call resolves to `None` if the key was left
 /// unchanged.
-pub(crate) fn update(keyspace: Keyspace, key: Vec<u8>, change: Py<PyAny>) -> Pending {
+pub(crate) fn update(
+    keyspace: Keyspace,
+    key: Vec<u8>,
+    op_id: Option<OpId>,
+    change: Py<PyAny>,
+) -> Pending {
     Pending::new(async move {
         let mut raised = None;
-        let written = keyspace.update(key, |entry| {
+        let written = keyspace.update_with_op_id(key, op_id, |entry| {
             run_callback(&change, entry).unwrap_or_else(|error| {
                 raised = Some(error);
                 Change::Keep

@@ -291,6 +291,7 @@ pub const fn action_name(action: &ClientAction) -> &'static str {
             WriteIntent::IfAbsent => "put-if-absent",
             WriteIntent::IfContext(_) => "put-if-context",
             WriteIntent::IfValue(_) => "put-if-value",
+            WriteIntent::IfWithin(_) => "add-if-within",
         },
         ClientAction::Get { .. } => "get",
         ClientAction::Scan { .. } => "scan",
@@ -319,6 +320,7 @@ fn format_output(operation: &Operation) -> Option<String> {
             | ReadResult::Range { .. }
             | ReadResult::Validated(_)
             | ReadResult::Leases(_)
+            | ReadResult::LeasePage(_)
             | ReadResult::BackupDelta(_)
             | ReadResult::RecoveredWrites { .. }
             | ReadResult::Mirrored(..),

@@ -243,6 +243,8 @@ pub enum InjectedBug {
     RejectWithoutOpIdCheck,
     /// A former leader reports that no time is left on any lease.
     LeaseHandoverWithoutTime,
+    /// The bounds of an increment are compared with the value before it.
+    BoundsIgnoreIncrement,
 }
 
 impl InjectedBug {
@@ -314,6 +316,7 @@ impl InjectedBug {
             Self::RedoForgotten => &mut bugs.reapply_lost_ops,
             Self::RejectWithoutOpIdCheck => &mut bugs.reject_without_op_id_check,
             Self::LeaseHandoverWithoutTime => &mut bugs.lease_handover_without_time,
+            Self::BoundsIgnoreIncrement => &mut bugs.bounds_ignore_increment,
             Self::EndsStayHere => &mut bugs.counter_ttl_stays_local,
             Self::HeedRetired => &mut bugs.accept_retired_zone,
             Self::RetireWithoutComparing => &mut bugs.retire_skips_anti_entropy,

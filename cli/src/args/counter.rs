@@ -1,8 +1,9 @@
 //! Arguments of `kv counter`, which reads and increments counters that all zones can update.
 
+use std::ops::Bound;
 use std::time::Duration;
 
-use clap::Subcommand;
+use clap::{Args, Subcommand};
 use meridian_client::{OpId, ReadLevel, WriteLevel};
 
 use super::KeyArgs;
@@ -17,6 +18,8 @@ pub(crate) enum CounterCommand {
         /// Amount to add; a negative amount subtracts
         #[arg(default_value_t = 1, allow_negative_numbers = true)]
         by: i64,
+        #[command(flatten)]
+        bounds: BoundsArgs,
         /// Expire the counter after this time, such as 60s. Applies only if this command creates the counter
         #[arg(long, value_parser = parse::timeout)]
         ttl: Option<Duration>,
@@ -38,4 +41,22 @@ pub(crate) enum CounterCommand {
         #[arg(long, value_parser = parse::read_level)]
         level: Option<ReadLevel>,
     },
+}
+
+/// The bounds of an increment.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Args)]
+pub(crate) struct BoundsArgs {
+    /// Fail with exit code 4, and write nothing, if the result would be below this. Not for an async keyspace with several zones
+    #[arg(long, value_name = "N", allow_negative_numbers = true)]
+    pub(crate) min: Option<i64>,
+    /// Fail likewise if the result would be above this
+    #[arg(long, value_name = "N", allow_negative_numbers = true)]
+    pub(crate) max: Option<i64>,
+}
+
+impl BoundsArgs {
+    pub(crate) fn range(self) -> (Bound<i64>, Bound<i64>) {
+        let bound = |limit: Option<i64>| limit.map_or(Bound::Unbounded, Bound::Included);
+        (bound(self.min), bound(self.max))
+    }
 }

@@ -178,6 +178,7 @@ impl RangeArgs {
 
 #[derive(Clone, Debug, Args)]
 #[command(after_help = examples::SCAN)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent flags")]
 pub(crate) struct ScanArgs {
     #[command(flatten)]
     pub(crate) range: RangeArgs,
@@ -187,6 +188,9 @@ pub(crate) struct ScanArgs {
     /// Print keys without their values
     #[arg(long)]
     pub(crate) keys_only: bool,
+    /// Start at the end of the range, and print the keys in descending order. To continue, pass the last key as --to
+    #[arg(long, conflicts_with = "after")]
+    pub(crate) descending: bool,
     /// Start after this key (exclusive), for example to continue an earlier scan
     #[arg(long, value_name = "KEY", conflicts_with = "from")]
     pub(crate) after: Option<OsString>,

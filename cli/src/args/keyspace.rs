@@ -27,6 +27,9 @@ pub(crate) struct NewKeyspaceArgs {
     /// last 16 MiB of each shard]
     #[arg(long, value_name = "DURATION", value_parser = super::usage::history)]
     pub(crate) history: Option<Duration>,
+    /// Keep keys and values out of relays, proxies and usage reports in the zones that --zones omits
+    #[arg(long)]
+    pub(crate) strict_zones: bool,
 }
 
 /// The subcommands of `kv keyspace`.

@@ -52,6 +52,12 @@ pub(crate) enum LeaseCommand {
         #[arg(value_name = "NAME:TOKEN", value_parser = parse::lease)]
         lease: LeaseRef,
     },
+    /// List the leases (locks) that are held. In an async keyspace, each zone has its own
+    List {
+        /// List only the names that start with this prefix
+        #[arg(long)]
+        prefix: Option<OsString>,
+    },
     /// Show the current fencing token and TTL of a lease. Exits with 3 if the lease is not held
     Show {
         /// Name of the lease (lock)

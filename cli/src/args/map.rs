@@ -6,6 +6,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use meridian_client::{OpId, ReadLevel, WriteLevel};
 
+use super::BoundsArgs;
 use super::KeyArgs;
 use crate::parse;
 
@@ -73,6 +74,8 @@ pub(crate) enum MapCommand {
         /// Amount to add; a negative amount subtracts
         #[arg(default_value_t = 1, allow_negative_numbers = true)]
         by: i64,
+        #[command(flatten)]
+        bounds: BoundsArgs,
         #[command(flatten)]
         write: MapWriteArgs,
     },

@@ -45,7 +45,7 @@ pub(crate) use collections::{
     CollectionReadArgs, CollectionWriteArgs, ListCommand, PopArgs, SetCommand, SortedSetCommand,
 };
 pub(crate) use confirm::ConfirmArgs;
-pub(crate) use counter::CounterCommand;
+pub(crate) use counter::{BoundsArgs, CounterCommand};
 pub(crate) use fault::{FaultArgs, FaultCommand, ZonePairArgs};
 pub(crate) use help_sections::{command_list, command_sections};
 pub(crate) use import_export::{

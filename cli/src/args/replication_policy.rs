@@ -142,6 +142,11 @@ pub(crate) struct AlterArgs {
         "PolicyArgs", "no_max_lag", "shards", "cancel", "max_size", "leaders",
     ])]
     pub(crate) history: Option<Duration>,
+    /// Whether to keep keys and values out of relays, proxies and usage reports in the zones that do not store the keyspace
+    #[arg(long, value_name = "on|off", value_parser = clap::builder::BoolishValueParser::new(), hide_possible_values = true, conflicts_with_all = [
+        "PolicyArgs", "no_max_lag", "shards", "cancel", "max_size", "leaders", "history",
+    ])]
+    pub(crate) strict_zones: Option<bool>,
     /// Cancel a change that is still in progress
     #[arg(long, conflicts_with_all = [
         "mode", "zones", "witness", "ack", "on_zone_loss", "home", "interval", "max_lag", "on_breach", "no_max_lag",

@@ -33,6 +33,10 @@ A script has one operation per line, with shell-style quoting and # comments:
 
   get KEY          put KEY VALUE          commit
   scan [PREFIX]    delete KEY             abort
+  last COUNT [PREFIX]                     (the last keys, in descending order)
+  add KEY AMOUNT [--min N] [--max N]      map add KEY FIELD AMOUNT [--min N] [--max N]
+  list push KEY ELEMENT                   set add|remove KEY MEMBER
+  sorted-set add KEY MEMBER SCORE         sorted-set remove KEY MEMBER
 
   Reads see one point in time, plus the transaction's own writes. `commit` applies all writes
   atomically, provided that none of the data read has changed. Otherwise the transaction conflicts.
@@ -67,7 +71,7 @@ pub(crate) struct TxnArgs {
     /// How many zones must store all writes of the transaction before it is acknowledged: `zone`, `zones:N` or `all` [default: zone]
     #[arg(long, value_name = "LEVEL", value_parser = parse::write_level, conflicts_with = "read_only")]
     pub(crate) write_level: Option<WriteLevel>,
-    /// Op id (idempotency key) of an earlier JSON transaction to retry, so that the transaction is applied only once
+    /// Op id (idempotency key) of an earlier transaction to retry, so that the transaction is applied only once
     #[arg(long, value_name = "ID", conflicts_with = "read_only")]
     pub(crate) op_id: Option<OpId>,
 }

@@ -510,10 +510,8 @@ async fn invalid_transaction_exits_with_2() {
         (&[], r#"{"then":[{"put":"a"}]}"#),
         (&[], "{"),
         (&["--read-only"], r#"{"then":[{"get":"a"}]}"#),
-        (
-            &["--op-id", "1-00000000000000000000000000000001"],
-            "get a\ncommit\n",
-        ),
+        (&[], "add a 1 --min\ncommit\n"),
+        (&[], "sorted-set add a member\ncommit\n"),
         (&[], many.as_str()),
     ] {
         fixture.txn(2, flags, text).await;

@@ -202,7 +202,14 @@ impl Cache {
         get.served_by.get_or_insert_with(|| via.as_ref().clone());
         // Cache only responses from the client's zone. Another zone may be missing a write whose
         // invalidation this zone has already sent.
-        if let Some(ticket) = ticket.filter(|_| via.zone == self.client.zone()) {
+        if let Some(ticket) = ticket.filter(|_| {
+            via.zone
+                == self
+                    .client
+                    .inner()
+                    .routes()
+                    .zone_for(self.client.keyspace_name())
+        }) {
             let (entry, bytes) = store::copy_response(key.clone(), &get)?;
             self.state.lock_store().fill(ticket, entry, bytes);
         }

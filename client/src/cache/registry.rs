@@ -65,7 +65,12 @@ impl CacheRegistry {
                 let actions = transact.then.iter().chain(&transact.otherwise);
                 actions.filter_map(written_key).cloned().collect()
             }
-            Operation::Get(_) | Operation::Scan(_) | Operation::Validate(_) => Vec::new(),
+            Operation::BoundedWrite(bounded) => bounded.key().cloned().into_iter().collect(),
+            Operation::Get(_)
+            | Operation::Scan(_)
+            | Operation::DescendingScan(_)
+            | Operation::ReservingGet(_)
+            | Operation::Validate(_) => Vec::new(),
         }
     }
 
@@ -90,6 +95,7 @@ fn written_key(action: &wire::Action) -> Option<&Bytes> {
         | Action::Expire(wire::Expire { key, .. })
         | Action::ChangeMembers(wire::ChangeMembers { key, .. })
         | Action::ChangeFields(wire::ChangeFields { key, .. }) => Some(key),
+        Action::BoundedWrite(bounded) => bounded.key(),
         Action::Get(_) => None,
     }
 }

@@ -49,6 +49,10 @@ impl<T> Operation<T> {
         }
     }
 
+    pub(crate) fn into_parts(self) -> (MemberOp, fn(MemberResult) -> T) {
+        (self.op, self.decode)
+    }
+
     /// Makes a pop wait up to `wait` for a member, by polling. Other operations ignore it.
     pub const fn waiting(mut self, wait: Duration) -> Self {
         self.wait = wait;

@@ -15,6 +15,7 @@
 mod abandoned;
 mod acquire;
 mod acquire_schedule;
+mod list;
 mod types;
 
 use std::time::{Duration, Instant};
@@ -304,10 +305,11 @@ impl Client {
     {
         let timeout = timeout.max(Duration::from_millis(20));
         let (routes, keyspace) = (self.inner().routes(), self.keyspace_name());
+        self.inner().check_route(&routes, keyspace)?;
         let scope = self.inner().sync_scope();
         let order = routes.candidates(keyspace, routes.shard(keyspace, name), &scope, 0);
-        let Some(node) = choose_node(&order, &routes.local_zone, attempts) else {
-            return Err(Error::no_node_in(&routes.local_zone));
+        let Some(node) = choose_node(&order, routes.zone_for(keyspace), attempts) else {
+            return Err(Error::no_node_in(routes.zone_for(keyspace)));
         };
 
         let failover = SyncFailover::at(node, &routes, keyspace, &scope);
@@ -326,6 +328,9 @@ impl Client {
             Err(_elapsed) => Error::outcome_unknown(format!("request to {} timed out", node.addr)),
         };
 
+        if !is_failover && Box::pin(self.inner().has_moved(keyspace, &node.zone, &error)).await {
+            return Err(Error::unreachable(error.message()));
+        }
         if error.has_no_response() {
             node.link.record_failure(&error, is_waiting);
             self.inner().refresh_soon();

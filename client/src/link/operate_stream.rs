@@ -288,7 +288,9 @@ pub(crate) fn payload_size(operation: &Operation) -> usize {
                     .map(prost::Message::encoded_len)
                     .sum::<usize>()
         }
-        Operation::Scan(scan) => {
+        Operation::BoundedWrite(bounded) => bounded.encoded_len(),
+        Operation::ReservingGet(get) => get.encoded_len(),
+        Operation::Scan(scan) | Operation::DescendingScan(scan) => {
             let range = sum(&[&scan.prefix, &scan.from, &scan.to]);
             range + scan.page_token.len() + scan.session.len() + scan.view.len()
         }

@@ -28,6 +28,8 @@ pub(super) enum BufferedWrite {
     Fields(FieldChanges, TtlChange),
     /// A map that replaces whatever is stored. It has at least one field.
     NewMap(BTreeMap<Bytes, Bytes>, TtlChange),
+    /// Operations on the stored collection or, with the intent `Overwrite`, on an empty one.
+    Members(Vec<wire::MemberOp>, wire::Intent, TtlChange),
 }
 
 impl BufferedWrite {
@@ -57,6 +59,16 @@ impl BufferedWrite {
             (Self::NewMap(fields, _), Self::Fields(changes, _)) => {
                 Self::new_map(changes.apply(fields)?, ttl)
             }
+            (Self::Delete, Self::Members(ops, ..)) => {
+                Self::Members(ops, wire::Intent::Overwrite, ttl)
+            }
+            (Self::Members(before, intent, _), Self::Members(ops, ..)) => {
+                Self::Members([before, ops].concat(), intent, ttl)
+            }
+            (Self::Members(..), _) | (_, Self::Members(..)) => {
+                let message = "the transaction uses one key both as a collection and as another type: delete the key in between";
+                return Err(Error::new(ErrorKind::Refused, reason::WRONG_TYPE, message));
+            }
             (Self::Put(..) | Self::Add(..), Self::Fields(..))
             | (Self::Fields(..) | Self::NewMap(..), Self::Add(..)) => {
                 let message = "the transaction uses one key both as a map and as a plain value: delete the key in between";
@@ -80,6 +92,7 @@ impl BufferedWrite {
             | Self::Add(_, ttl)
             | Self::Expire(ttl)
             | Self::Fields(_, ttl)
+            | Self::Members(_, _, ttl)
             | Self::NewMap(_, ttl) => *ttl,
         }
     }
@@ -91,6 +104,7 @@ impl BufferedWrite {
             | Self::Add(_, ttl)
             | Self::Expire(ttl)
             | Self::Fields(_, ttl)
+            | Self::Members(_, _, ttl)
             | Self::NewMap(_, ttl) => *ttl = new,
         }
         self
@@ -115,6 +129,7 @@ impl BufferedWrite {
                 .iter()
                 .map(|(name, value)| name.len() + value.len())
                 .sum(),
+            Self::Members(ops, ..) => ops.iter().map(prost::Message::encoded_len).sum(),
             Self::Delete | Self::Add(..) | Self::Expire(_) => 0,
         }
     }
@@ -138,6 +153,11 @@ impl BufferedWrite {
             }
             Self::Fields(changes, _) => map_entry(key, changes.apply(stored.fields()?)?, expiry),
             Self::NewMap(fields, _) => map_entry(key, fields.clone(), expiry),
+            Self::Members(..) => {
+                return Err(Error::invalid(
+                    "the transaction has changed this collection: read its members with `run`",
+                ));
+            }
         })
     }
 
@@ -154,11 +174,10 @@ impl BufferedWrite {
         };
         let ((ttl_ms, expires_at_ms), renews) = (ttl.to_wire(), ttl != TtlChange::Keep);
         let change_fields = |key, fields, intent: wire::Intent| {
-            let intent = intent.into();
             Action::ChangeFields(wire::ChangeFields {
                 key,
                 fields,
-                intent,
+                intent: intent.into(),
                 ttl_ms,
                 renews,
                 expires_at_ms,
@@ -193,6 +212,15 @@ impl BufferedWrite {
                 ttl_ms,
                 expires_at_ms,
                 ..wire::Expire::default()
+            }),
+            Self::Members(ops, intent, _) => Action::ChangeMembers(wire::ChangeMembers {
+                key,
+                ops: ops.clone(),
+                intent: (*intent).into(),
+                ttl_ms,
+                renews,
+                expires_at_ms,
+                ..wire::ChangeMembers::default()
             }),
             Self::Fields(changes, _) => change_fields(key, changes.to_wire(), wire::Intent::Blind),
             Self::NewMap(fields, _) => {

@@ -56,9 +56,12 @@ where
     Fut: Future<Output = Result<T, Error>>,
 {
     let deadline = Instant::now() + bounded_timeout(options.duration_max);
-    let mut attempts = 1;
+    let (mut attempts, mut lost) = (1, None);
     loop {
         let txn = Txn::new(client.clone(), options, deadline);
+        if let Some(lost) = lost.replace(txn.clone()) {
+            txn.continue_from(&lost);
+        }
         let conflict = match attempt(txn, body.clone()).await {
             Ok(committed) => {
                 return Ok(Committed {

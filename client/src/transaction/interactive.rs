@@ -20,6 +20,7 @@ use wire::operation::Operation;
 use wire::outcome::Outcome;
 
 use super::buffered_write::{BufferedWrite, absent_entry};
+use super::contention::Contention;
 use super::field_changes::FieldChanges;
 use super::key_range::KeyRange;
 use super::options::TxnOptions;
@@ -28,13 +29,16 @@ use super::read_set::{ReadSet, range_size_bytes, read_conflict_error};
 use super::ttl_change::TtlChange;
 use super::write_set::WriteSet;
 use crate::client::{Client, wrong_result_type};
+use crate::collections::{self, MemberOp};
 use crate::entry::{Entry, Expiry};
 use crate::error::{Error, ErrorKind};
 use crate::key_operations::copy_bytes;
 use crate::map::Fields;
-use crate::options::WriteLevel;
+use crate::options::{ScanQuery, WriteLevel};
 use crate::reason;
 use crate::results::{Versions, parse_scan_response};
+use crate::sum_bounds;
+use crate::tokens_and_op_ids::{OpId, SessionToken};
 
 /// Page size of a transactional scan. It is the maximum that a node allows, because each page adds
 /// ranges that the commit must validate.
@@ -61,6 +65,7 @@ struct TxnState {
     reads: ReadSet,
     writes: WriteSet,
     level: WriteLevel,
+    contention: Contention,
     /// The error that every further call returns once the transaction has ended.
     end_error: Option<Error>,
 }
@@ -139,12 +144,51 @@ impl Txn {
         if let Some(entry) = known {
             return Ok(entry);
         }
-        let (entry, stamp, span) = self.stamped_get(key).await?;
+        let get = self.stamped_get(&key, Vec::new()).await?;
+        let entry = Entry::from_wire(key, get);
+        self.state()
+            .reads
+            .record_entries(std::slice::from_ref(&entry));
+        Ok(entry)
+    }
+
+    /// Reads a key, or evaluates operations on its `members`. Adds the key to the read set, and validates the earlier reads.
+    async fn stamped_get(
+        &self,
+        key: &Bytes,
+        members: Vec<MemberOp>,
+    ) -> Result<wire::GetResponse, Error> {
+        let reserved = Box::pin(self.get_in_turn(key)).await?;
+        let mut get = if let Some(get) = reserved.filter(|_| members.is_empty()) {
+            get
+        } else {
+            let get = wire::Get {
+                key: key.clone(),
+                stamped: true,
+                members,
+                ..wire::Get::default()
+            };
+            let (Outcome::Get(mut get), via) =
+                self.client.operate_with_node(Operation::Get(get)).await?
+            else {
+                return Err(wrong_result_type());
+            };
+            get.served_by.get_or_insert_with(|| via.as_ref().clone());
+            get
+        };
+        let (stamp, span) = (std::mem::take(&mut get.stamp), get.span.take());
+        if stamp.is_empty() {
+            return Err(Error::bad_response(
+                "invalid response from the node: a read did not return the key's version, which the transaction needs to detect \
+                 conflicts",
+            ));
+        }
+
         let earlier = {
             let mut state = self.lock_if_active()?;
-            state.check_read(&self.shared.options, 1, entry.key.len())?;
+            state.check_read(&self.shared.options, 1, key.len())?;
             let earlier = state.reads.comparisons();
-            let added = state.reads.add_key(entry.key.clone(), stamp, span);
+            let added = state.reads.add_key(key.clone(), stamp, span);
             added.map_err(|conflict| state.end(conflict))?;
             if state.reads.is_proven_consistent() {
                 Vec::new()
@@ -153,35 +197,115 @@ impl Txn {
             }
         };
         self.validate_reads(earlier).await?;
-        self.state()
-            .reads
-            .record_entries(std::slice::from_ref(&entry));
-        Ok(entry)
+        Ok(get)
     }
 
-    async fn stamped_get(
-        &self,
-        key: Bytes,
-    ) -> Result<(Entry, Bytes, Option<wire::HeldSpan>), Error> {
-        let operation = Operation::Get(wire::Get {
-            key: key.clone(),
-            stamped: true,
-            ..wire::Get::default()
-        });
-        let (outcome, via) = self.client.operate_with_node(operation).await?;
-        let Outcome::Get(mut get) = outcome else {
-            return Err(wrong_result_type());
+    /// Reads `key` with a reservation, if the previous attempt may have lost because of it.
+    async fn get_in_turn(&self, key: &Bytes) -> Result<Option<wire::GetResponse>, Error> {
+        let op_id = {
+            let contention = &mut self.state().contention;
+            if !contention.keys.remove(key) {
+                return Ok(None);
+            }
+            contention.op_id
         };
-        let stamp = std::mem::take(&mut get.stamp);
-        if stamp.is_empty() {
-            return Err(Error::bad_response(
-                "invalid response from the node: a read did not return the key's version, which the transaction needs to detect \
-                 conflicts",
+        let op_id = self.client.op_id_or_fresh(op_id).await?;
+        let op_id = *self.state().contention.op_id.get_or_insert(op_id);
+
+        let reserved = self
+            .client
+            .reserve(key.clone(), true, op_id, &SessionToken::default())
+            .await?;
+        Ok(reserved.map(|(get, turn)| {
+            self.state().contention.turns.insert(key.clone(), turn);
+            get
+        }))
+    }
+
+    /// Runs an operation on a set, a sorted set or a list, and returns its result. A change is applied at the commit.
+    ///
+    /// This reads the key, so any concurrent change of the collection causes a conflict. [`Txn::change_members`] does not.
+    pub async fn run<T>(
+        &self,
+        key: impl AsRef<[u8]>,
+        operation: collections::Operation<T>,
+    ) -> Result<T, Error> {
+        let (key, (op, decode)) = (copy_bytes(key), operation.into_parts());
+        let mut ops = self.lock_if_active()?.writes.member_ops(&key)?;
+        ops.push(op.clone());
+
+        let result = self.stamped_get(&key, ops).await?.results.pop();
+        let result = result.ok_or_else(|| {
+            Error::bad_response("the node runs a release without sets, sorted sets and lists")
+        })?;
+        if !result.failure.is_empty() {
+            let message = "the operation does not apply to what the key holds";
+            return Err(Error::new(ErrorKind::Refused, &result.failure, message));
+        }
+        if op.is_write() {
+            self.write(
+                key,
+                BufferedWrite::Members(vec![op], wire::Intent::Blind, TtlChange::Keep),
+            )?;
+        }
+        Ok(decode(result))
+    }
+
+    /// Buffers a change of a set, a sorted set or a list, whose result the transaction does not need. Concurrent changes
+    /// cause no conflict.
+    pub fn change_members<T>(
+        &self,
+        key: impl AsRef<[u8]>,
+        operation: collections::Operation<T>,
+    ) -> Result<(), Error> {
+        let (op, _) = operation.into_parts();
+        if !op.is_write() {
+            return Err(Error::invalid(
+                "the operation changes nothing: use `run` to read a collection",
             ));
         }
-        get.served_by.get_or_insert_with(|| via.as_ref().clone());
-        let span = get.span.take();
-        Ok((Entry::from_wire(key, get), stamp, span))
+        self.write(
+            key,
+            BufferedWrite::Members(vec![op], wire::Intent::Blind, TtlChange::Keep),
+        )
+    }
+
+    /// Reads the last `limit` keys of a range in descending order, taking the transaction's own writes into account.
+    ///
+    /// Only changes from the last returned key on cause a conflict, unless the range has fewer keys.
+    pub async fn last_entries(&self, range: &KeyRange, limit: usize) -> Result<Vec<Entry>, Error> {
+        let mut wanted = limit;
+        while wanted > 0 {
+            // This scan only proposes the start of the range, which is then read with stamps.
+            let KeyRange { prefix, from, to } = range.clone();
+            let mut query = ScanQuery {
+                prefix,
+                from,
+                to,
+                keys_only: true,
+                ..ScanQuery::default()
+            };
+            query.read.level = crate::options::ReadLevel::Linearizable;
+            let keys = self
+                .client
+                .scan(query)
+                .with_descending(true)
+                .with_limit(wanted)
+                .into_entries();
+            let keys: Vec<Entry> = futures::TryStreamExt::try_collect(keys).await?;
+
+            let first = keys.get(wanted - 1).map(|entry| entry.key.clone());
+            let tail = KeyRange {
+                from: first.clone().unwrap_or_else(|| range.from.clone()),
+                ..range.clone()
+            };
+            let entries = self.entries(&tail).await?;
+            if entries.len() >= limit || first.is_none() {
+                return Ok(entries.into_iter().rev().take(limit).collect());
+            }
+            wanted = wanted.saturating_mul(2);
+        }
+        Ok(Vec::new())
     }
 
     /// Reads all keys of a range in order, taking the transaction's own writes into account.
@@ -231,7 +355,10 @@ impl Txn {
         };
         let (mut entries, mut ranges) = (Vec::new(), Vec::new());
         loop {
-            let mut response = self.client.scan_page(scan.clone(), None).await?;
+            let mut response = self
+                .client
+                .scan_page(Operation::Scan(scan.clone()), None)
+                .await?;
             ranges.append(&mut response.range_stamps);
             let (page, next) = parse_scan_response(response);
             entries.extend(page);
@@ -288,6 +415,23 @@ impl Txn {
         self.write(key, BufferedWrite::Add(by, TtlChange::Keep))
     }
 
+    /// Like [`Txn::add`], but the commit fails with `OUT_OF_BOUNDS`, without effect, unless the sum lies within `bounds`; see
+    /// [`Client::add_within`]. The transaction cannot change the counter a second time.
+    pub fn add_within(
+        &self,
+        key: impl AsRef<[u8]>,
+        by: i64,
+        bounds: impl std::ops::RangeBounds<i64>,
+    ) -> Result<(), Error> {
+        let bounds = Some(sum_bounds::to_wire(None, &bounds))
+            .filter(|bounds| !sum_bounds::is_unbounded(bounds));
+        self.write_within(
+            key,
+            BufferedWrite::Add(by, TtlChange::Keep),
+            Vec::from_iter(bounds),
+        )
+    }
+
     /// Buffers changes to fields of a map. The map keeps its other fields and its TTL.
     pub fn change_fields(&self, key: impl AsRef<[u8]>, fields: Fields) -> Result<(), Error> {
         if fields.changes.is_empty() {
@@ -298,9 +442,10 @@ impl Txn {
         let ttl = fields
             .expires_at_ms
             .map_or(TtlChange::Keep, |at_ms| TtlChange::At(Expiry::at(at_ms)));
-        self.write(
+        self.write_within(
             key,
             BufferedWrite::Fields(FieldChanges(fields.changes), ttl),
+            fields.bounds,
         )
     }
 
@@ -317,16 +462,27 @@ impl Txn {
     }
 
     fn write(&self, key: impl AsRef<[u8]>, write: BufferedWrite) -> Result<(), Error> {
+        self.write_within(key, write, Vec::new())
+    }
+
+    fn write_within(
+        &self,
+        key: impl AsRef<[u8]>,
+        write: BufferedWrite,
+        bounds: Vec<wire::Bounds>,
+    ) -> Result<(), Error> {
         let key = copy_bytes(key);
         if key.is_empty() {
             return Err(Error::invalid("the key must not be empty"));
         }
         let mut state = self.lock_if_active()?;
+        state.writes.check_bounds(&key, &write, &bounds)?;
         let write = state.writes.combine(&key, write)?;
         let (keys, bytes) = state.writes.size_with(&key, &write);
         let operations = state.reads.len() + keys;
         let bytes = state.reads.size_bytes() + bytes;
         self.shared.options.check(operations, bytes)?;
+        state.writes.add_bounds(&key, bounds);
         state.writes.set(key, write);
         Ok(())
     }
@@ -361,6 +517,14 @@ impl Txn {
         for key in keys {
             Box::pin(self.read_stored(key)).await?;
         }
+        let unreserved = {
+            let state = self.lock_if_active()?;
+            state.contention.unreserved(&state.writes)
+        };
+        for key in unreserved {
+            Box::pin(self.get_in_turn(&key)).await?;
+        }
+
         let needs_validation = self.lock_if_active()?.reads.has_unvalidated_reads();
         let transact = self.finish()?;
         if transact.then.is_empty() {
@@ -385,6 +549,23 @@ impl Txn {
         self.state().level = level;
     }
 
+    /// Sets the op id of the commit, to retry a transaction whose outcome is unknown ([`Error::op_id`]). If that one has
+    /// committed, this commit succeeds without writing. It must write the same keys, because one of them locates the op id.
+    pub fn set_op_id(&self, op_id: OpId) {
+        self.state().contention.op_id = Some(op_id);
+    }
+
+    /// Makes this attempt continue `lost`, which has failed with `CONFLICT`. It then takes turns with other clients at the
+    /// keys that may have caused that. [`Client::txn`] does so by itself.
+    pub fn continue_from(&self, lost: &Self) {
+        let contention = {
+            let mut state = lost.state();
+            state.contention.end_turns(false);
+            state.contention.after_loss(&state.reads, &state.writes)
+        };
+        self.state().contention = contention;
+    }
+
     /// Aborts the transaction and discards its buffered writes.
     pub fn abort(self) {
         self.state().end(ended_error());
@@ -394,11 +575,13 @@ impl Txn {
     fn finish(&self) -> Result<wire::Transact, Error> {
         let mut state = self.lock_if_active()?;
         state.end_error = Some(ended_error());
+        let then = state.writes.actions(&state.reads);
+        state.contention.end_turns(!then.is_empty());
         Ok(wire::Transact {
             compare: state.reads.comparisons(),
-            then: state.writes.actions(&state.reads),
+            then,
             otherwise: Vec::new(),
-            op_id: None,
+            op_id: state.contention.op_id.map(OpId::to_wire),
         }
         .with_level(state.level.to_wire()))
     }
@@ -408,6 +591,7 @@ impl TxnState {
     /// Ends the transaction with an error. If it has already ended, the earlier error is kept and
     /// returned.
     fn end(&mut self, error: Error) -> Error {
+        self.contention.end_turns(false);
         self.end_error.get_or_insert(error).clone()
     }
 

@@ -22,6 +22,7 @@
 
 mod buffered_write;
 mod conflict_retry;
+mod contention;
 mod field_changes;
 mod interactive;
 mod key_range;

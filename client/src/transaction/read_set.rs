@@ -27,6 +27,11 @@ pub(super) struct ReadSet {
 }
 
 impl ReadSet {
+    /// Returns the keys that were read one by one.
+    pub(super) fn keys(&self) -> impl Iterator<Item = &Bytes> {
+        self.stamps.keys()
+    }
+
     /// Returns the entry that the transaction has already read for `key`, if any.
     pub(super) fn entry(&self, key: &[u8]) -> Option<&Entry> {
         self.entries.get(key)

@@ -52,6 +52,7 @@ fn shard_for_action(action: &wire::Action, reads: ReadActions) -> Option<ShardRe
         Action::Expire(expire) => Some(ShardRef::Key(&expire.key)),
         Action::ChangeFields(change) => Some(ShardRef::Key(&change.key)),
         Action::ChangeMembers(change) => Some(ShardRef::Key(&change.key)),
+        Action::BoundedWrite(bounded) => bounded.key().map(|key| ShardRef::Key(key)),
     }
 }
 

@@ -14,39 +14,96 @@ use crate::error::Error;
 
 /// The last buffered write for each key.
 #[derive(Debug, Default)]
-pub(super) struct WriteSet(BTreeMap<Bytes, BufferedWrite>);
+pub(super) struct WriteSet {
+    writes: BTreeMap<Bytes, BufferedWrite>,
+    /// The bounds of the buffered increments.
+    bounds: BTreeMap<Bytes, Vec<wire::Bounds>>,
+}
 
 impl WriteSet {
     pub(super) fn set(&mut self, key: Bytes, write: BufferedWrite) {
-        self.0.insert(key, write);
+        self.writes.insert(key, write);
     }
 
     /// Returns the single write that is equivalent to the buffered write for `key`, if any,
     /// followed by `write`.
     pub(super) fn combine(&self, key: &[u8], write: BufferedWrite) -> Result<BufferedWrite, Error> {
-        match self.0.get(key) {
+        match self.writes.get(key) {
             Some(earlier) => write.after(earlier),
             None => Ok(write),
         }
     }
 
+    /// Fails unless `write` and its `bounds` can be combined with the buffered write of `key`. A bound applies to one
+    /// increment of the stored number, so nothing else may change that number.
+    pub(super) fn check_bounds(
+        &self,
+        key: &[u8],
+        write: &BufferedWrite,
+        bounds: &[wire::Bounds],
+    ) -> Result<(), Error> {
+        let earlier_bounds = self.bounds.get(key).map_or(&[][..], Vec::as_slice);
+        let is_independent = |bounds: &[wire::Bounds], other: &BufferedWrite| {
+            bounds.iter().all(|bounds| match (&bounds.field, other) {
+                (Some(field), BufferedWrite::Fields(changes, _)) => !changes.0.contains_key(field),
+                (_, other) => matches!(other, BufferedWrite::Expire(_)),
+            })
+        };
+        if is_independent(earlier_bounds, write)
+            && self
+                .writes
+                .get(key)
+                .is_none_or(|earlier| is_independent(bounds, earlier))
+        {
+            return Ok(());
+        }
+        Err(Error::invalid(
+            "a transaction cannot change a counter with bounds a second time: combine the changes into one increment",
+        ))
+    }
+
+    pub(super) fn add_bounds(&mut self, key: &Bytes, bounds: Vec<wire::Bounds>) {
+        if !bounds.is_empty() {
+            self.bounds.entry(key.clone()).or_default().extend(bounds);
+        }
+    }
+
+    /// Returns the buffered operations on the stored collection at `key`.
+    pub(super) fn member_ops(&self, key: &[u8]) -> Result<Vec<wire::MemberOp>, Error> {
+        match self.writes.get(key) {
+            None | Some(BufferedWrite::Expire(_)) => Ok(Vec::new()),
+            Some(BufferedWrite::Members(ops, wire::Intent::Blind, _)) => Ok(ops.clone()),
+            Some(_) => Err(Error::invalid(
+                "the transaction has replaced this key, so its members cannot be read: use `change_members`",
+            )),
+        }
+    }
+
+    pub(super) fn keys(&self) -> impl Iterator<Item = &Bytes> {
+        self.writes.keys()
+    }
+
+    pub(super) fn contains(&self, key: &[u8]) -> bool {
+        self.writes.contains_key(key)
+    }
+
     /// Returns the keys that must be read before the commit, because a put keeps their TTL.
     pub(super) fn keys_with_kept_ttl(&self) -> Vec<Bytes> {
         let puts = self
-            .0
+            .writes
             .iter()
             .filter(|(_, write)| write.needs_stored_expiry());
         puts.map(|(key, _)| key.clone()).collect()
     }
 
     pub(super) fn len(&self) -> usize {
-        self.0.len()
+        self.writes.len()
     }
 
     /// Returns the number of keys and bytes that the set would have with this write.
     pub(super) fn size_with(&self, key: &[u8], write: &BufferedWrite) -> (usize, usize) {
         let added = key.len() + write.size_bytes();
-        match self.0.get_key_value(key) {
+        match self.writes.get_key_value(key) {
             Some((key, old)) => (
                 self.len(),
                 self.size_bytes() - key.len() - old.size_bytes() + added,
@@ -57,19 +114,19 @@ impl WriteSet {
 
     pub(super) fn size_bytes(&self) -> usize {
         let bytes = |(key, write): (&Bytes, &BufferedWrite)| key.len() + write.size_bytes();
-        self.0.iter().map(bytes).sum()
+        self.writes.iter().map(bytes).sum()
     }
 
     /// Returns whether the buffered write of `key` determines its state, whatever is stored.
     pub(super) fn replaces(&self, key: &[u8]) -> bool {
-        self.0
+        self.writes
             .get(key)
             .is_some_and(|write| !write.depends_on_stored())
     }
 
     /// Applies the buffered write of the key, if there is one, to its stored entry.
     pub(super) fn apply(&self, stored: Entry) -> Result<Entry, Error> {
-        match self.0.get(&stored.key) {
+        match self.writes.get(&stored.key) {
             Some(write) => write.apply(stored),
             None => Ok(stored),
         }
@@ -85,7 +142,7 @@ impl WriteSet {
             .into_iter()
             .map(|entry| (entry.key.clone(), entry))
             .collect();
-        for (key, write) in self.0.iter().filter(|(key, _)| range.contains(key)) {
+        for (key, write) in self.writes.iter().filter(|(key, _)| range.contains(key)) {
             let stored = merged
                 .remove(key)
                 .unwrap_or_else(|| absent_entry(key.clone()));
@@ -108,13 +165,30 @@ impl WriteSet {
             } else {
                 wire::Intent::Blind
             };
-            write.to_action(
+            let action = write.to_action(
                 key.clone(),
                 intent,
                 reads.entry(key).and_then(Entry::last_expiry),
-            )
+            );
+            with_bounds(action, self.bounds.get(key))
         };
-        self.0.iter().map(action).collect()
+        self.writes.iter().map(action).collect()
+    }
+}
+
+fn with_bounds(action: wire::Action, bounds: Option<&Vec<wire::Bounds>>) -> wire::Action {
+    use wire::action::Action;
+    use wire::bounded_write::Write;
+
+    let (write, bounds) = match (action.action, bounds) {
+        (Some(Action::Add(add)), Some(bounds)) => (Some(Write::Add(add)), bounds.clone()),
+        (Some(Action::ChangeFields(change)), Some(bounds)) => {
+            (Some(Write::ChangeFields(change)), bounds.clone())
+        }
+        (action, _) => return wire::Action { action },
+    };
+    wire::Action {
+        action: Some(Action::BoundedWrite(wire::BoundedWrite { write, bounds })),
     }
 }
 
@@ -187,6 +261,7 @@ mod tests {
             wire::action::Action::Add(_)
             | wire::action::Action::Expire(_)
             | wire::action::Action::ChangeMembers(_)
+            | wire::action::Action::BoundedWrite(_)
             | wire::action::Action::ChangeFields(_) => panic!("no put"),
         }
     }

@@ -255,7 +255,7 @@ impl Watch {
         let describe = |node: &&RouteNode| Candidate {
             name: node.name.clone(),
             zone: node.zone.clone(),
-            is_local: node.zone == routes.local_zone,
+            is_local: node.zone == routes.zone_for(&self.keyspace),
             is_suspect: node.link.is_suspect(),
         };
         let candidates = nodes.iter().map(describe).collect();
@@ -265,6 +265,7 @@ impl Watch {
     /// Opens a watch stream on the next node.
     async fn open_stream(&mut self) -> Result<Streaming<wire::WatchResponse>, Error> {
         let routes = self.inner.routes();
+        self.inner.check_route(&routes, &self.keyspace)?;
         let (nodes, candidates) = self.candidates(&routes);
         let index = self.choice.pick(&candidates, Instant::now()).unwrap_or(0);
         self.node = candidates
@@ -272,7 +273,7 @@ impl Watch {
             .nth(index)
             .map(|node| (node, Instant::now()));
         let Some(node) = nodes.get(index) else {
-            return Err(Error::no_node_in(&routes.local_zone));
+            return Err(Error::no_node_in(routes.zone_for(&self.keyspace)));
         };
 
         let opened = self.open_stream_on(node).await;
@@ -321,6 +322,11 @@ impl Watch {
             return Ok(());
         }
 
+        if let Some((node, _)) = self.node.as_ref().filter(|(node, _)| node.is_local)
+            && Box::pin(self.inner.has_moved(&self.keyspace, &node.zone, &error)).await
+        {
+            return Ok(());
+        }
         let error = self.record_failure(error)?;
         if !self
             .reconnect

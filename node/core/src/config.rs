@@ -402,6 +402,8 @@ pub struct InjectedBugs {
     pub rest: RestBugs,
     /// The bugs in watches that change their group.
     pub feed: FeedBugs,
+    /// The bounds of an increment are compared with the value before it.
+    pub bounds_ignore_increment: BugSwitch,
 }
 
 /// The injected bugs in watches that change their group.

@@ -40,6 +40,7 @@ use crate::replica::groups::Groups;
 use crate::replication::send_batching::SendBatcher;
 use crate::replication::work_share::WorkShare;
 use crate::replication::{InboundMessage, ReplicationContext, Replicator};
+use crate::requests::reservations::Reservations;
 use crate::store::record_cache::RecordCache;
 use crate::time::Now;
 use crate::time::cluster_clock::ClockBounds;
@@ -64,6 +65,8 @@ pub struct Core {
     pub(crate) recovery: RecoveryParticipant,
     pub(crate) coordinations: CoordinatedAttempts,
     pub(crate) level_waits: LevelWaits,
+    /// The queues of the clients that contend for a key.
+    pub(crate) reservations: Reservations,
     pub(crate) zone_reads: MultiZoneReads,
     /// The Raft snapshots that followers are fetching from this core.
     pub(crate) snapshots: SnapshotSenders,
@@ -153,6 +156,7 @@ impl Core {
             mirrors: Mirrors::default(),
             coordinations: CoordinatedAttempts::default(),
             level_waits: LevelWaits::default(),
+            reservations: Reservations::default(),
             views: ViewTable::default(),
             members: Membership::new(bootstrap),
             recovery,
@@ -277,19 +281,7 @@ impl Core {
                 id,
                 deadline_ms,
                 request,
-            } => {
-                if !self.tracker.is_first_delivery(from, id) {
-                    return;
-                }
-                let origin = RequestOrigin::Peer(from, id);
-                self.handle_request(
-                    Requester {
-                        origin,
-                        deadline_ns: self.node.now.after_ms(deadline_ms),
-                    },
-                    (*request).into(),
-                );
-            }
+            } => self.handle_forwarded(from, id, deadline_ms, *request),
             PeerMessage::ForwardResponse { id, result } => {
                 if let Some((waiter, result)) =
                     self.tracker.on_forward_response(&self.node, id, *result)

@@ -282,6 +282,20 @@ pub enum Error {
         /// The quota.
         max_bytes: u64,
     },
+    /// The result of an increment would lie outside its bounds.
+    #[error(
+        "the counter has the value {value}, so adding {by} would take it outside its bounds; nothing was written"
+    )]
+    OutOfBounds {
+        /// The key.
+        key: Vec<u8>,
+        /// The field, if the key is a map.
+        field: Option<Vec<u8>>,
+        /// The counter's value.
+        value: i64,
+        /// The increment.
+        by: i64,
+    },
 }
 
 /// Formats a replica's staleness for an error message. Returns an empty string if it is unknown.
@@ -315,6 +329,7 @@ impl Error {
             Self::TooManySiblings { .. } | Self::SiblingsTooLarge { .. } => "TOO_MANY_SIBLINGS",
             Self::Overloaded { .. } => "OVERLOADED",
             Self::DiskFull => "DISK_FULL",
+            Self::OutOfBounds { .. } => "OUT_OF_BOUNDS",
             Self::QuotaExceeded { .. } => "QUOTA_EXCEEDED",
             Self::TooLarge { .. } => "TOO_LARGE",
             Self::InvalidArgument { .. } => "INVALID_ARGUMENT",
@@ -369,6 +384,7 @@ impl Error {
             | Self::Overloaded { .. }
             | Self::DiskFull
             | Self::QuotaExceeded { .. }
+            | Self::OutOfBounds { .. }
             | Self::TooLarge { .. }
             | Self::InvalidArgument { .. }
             | Self::OpIdReused { .. }
@@ -441,6 +457,7 @@ impl Error {
             | Self::SiblingsTooLarge { .. }
             | Self::DiskFull
             | Self::QuotaExceeded { .. }
+            | Self::OutOfBounds { .. }
             | Self::TooLarge { .. }
             | Self::InvalidArgument { .. }
             | Self::OpIdReused { .. }

@@ -825,3 +825,13 @@ pub const INHERITED_PAGE_CHANGES: u64 = 4_096;
 
 /// The size of each writer's records in such a page. A watcher reads a whole page at a time.
 pub const INHERITED_PAGE_BYTES: usize = 256 << 10;
+
+/// The time for which a reservation delays other writes to its key, in addition to `RESERVATION_ROUND_TRIPS`. It must
+/// cover the holder's own work, and is the delay that a dead client causes.
+pub const RESERVATION_MS: u64 = 500;
+
+/// The round trips between zones that a holder may take for its reads and its commit.
+pub const RESERVATION_ROUND_TRIPS: u64 = 6;
+
+/// The requests that wait for reserved keys on one core. Further ones proceed without a turn.
+pub const RESERVATION_WAITERS_MAX: usize = 4_096;

@@ -34,6 +34,7 @@ impl Core {
             return None;
         }
         self.serve_recovery_requests();
+        self.advance_reservations();
         self.flush_due_replication();
         self.send_commit_notices();
         self.send_finished_reads();

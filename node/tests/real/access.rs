@@ -62,10 +62,10 @@ const ROWS: &[(&str, &str, &str)] = &[
     ),
     ("admin.v1.Diagnostics", "Diagnose", OPERATORS),
     ("admin.v1.Transactions", "Torn", OPERATORS),
-    ("admin.v1.Usage", "Sizes Top SlowLog", USERS),
+    ("admin.v1.Usage", "Sizes Top SlowLog Leases", USERS),
     (
         "admin.v1.Usage",
-        "SetMaxSize SetLeaders SetHistory SetRateLimit RateLimits",
+        "SetMaxSize SetLeaders SetHistory SetStrictZones SetRateLimit RateLimits",
         OPERATORS,
     ),
     ("admin.v1.Users", "Whoami", USERS),

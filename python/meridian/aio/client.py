@@ -136,16 +136,19 @@ class Keyspace:
         key: Data,
         by: int = 1,
         *,
+        min: Optional[int] = None,
+        max: Optional[int] = None,
         ttl: Optional[Time] = None,
         level: Optional[WriteLevel] = None,
         op_id: Optional[str] = None,
     ) -> int:
         """Adds to a number, and returns the sum. What all zones add sums up.
 
+        min, max: raise `OutOfBounds` instead of writing a sum outside them. Not for several zones in `async` mode.
         ttl: of a number that begins with this add.
         """
         writing = options.writing(ttl=ttl, level=level, op_id=op_id)
-        return await answered(self._native.add(arguments.key(key), by, writing))
+        return await answered(self._native.add(arguments.key(key), by, (min, max), writing))
 
     async def count(self, key: Data, *, level: Optional[ReadLevel] = None) -> int:
         """A number; 0 where the key holds nothing."""
@@ -234,18 +237,29 @@ class Keyspace:
         return await answered(self._native.write_fields(arguments.key(key), values, writing))
 
     async def add_to_field(
-        self, key: Data, name: Data, by: int = 1, *, level: Optional[WriteLevel] = None, op_id: Optional[str] = None
+        self,
+        key: Data,
+        name: Data,
+        by: int = 1,
+        *,
+        min: Optional[int] = None,
+        max: Optional[int] = None,
+        level: Optional[WriteLevel] = None,
+        op_id: Optional[str] = None,
     ) -> int:
         """Adds to the number of a field, and returns the sum. What all zones add sums up."""
         writing = options.writing(level=level, op_id=op_id)
-        return await answered(self._native.add_to_field(arguments.key(key), arguments.field(name), by, writing))
+        call = self._native.add_to_field(arguments.key(key), arguments.field(name), by, (min, max), writing)
+        return await answered(call)
 
-    async def update(self, key: Data, change: Callable[[Entry], Said], *, keep_ttl: bool = False) -> Optional[Written]:
+    async def update(
+        self, key: Data, change: Callable[[Entry], Said], *, keep_ttl: bool = False, op_id: Optional[str] = None
+    ) -> Optional[Written]:
         """Reads a key, asks `change` what it is to hold instead, and writes that in place of all that was read.
 
         `change` is an ordinary function, and may be asked several times. See `meridian.Keyspace.update`.
         """
-        written = await answered(self._native.update(arguments.key(key), asked(change, keep_ttl)))
+        written = await answered(self._native.update(arguments.key(key), asked(change, keep_ttl), op_id))
         return None if written is None else written_of(written)
 
     def scan(
@@ -258,10 +272,12 @@ class Keyspace:
         conflicts_only: bool = False,
         level: Optional[ReadLevel] = None,
         limit: Optional[int] = None,
+        descending: bool = False,
     ) -> Scan:
         """The entries whose keys begin so, in order: `async for entry in keyspace.scan("cart/"): …`"""
         keys = options.key_range(prefix, start, end)
-        scanning = options.Scanning(keys, keys_only, conflicts_only, read_level(level), options.scan_limit(limit))
+        limit = options.scan_limit(limit)
+        scanning = options.Scanning(keys, keys_only, conflicts_only, read_level(level), limit, bool(descending))
         return Scan(_native.Feed.entries(self._native, scanning))
 
     async def parts(
@@ -299,7 +315,12 @@ class Keyspace:
         return Lock(self._native, arguments.data(name, "a name"), *times)
 
     def transaction(
-        self, *, timeout: Time = 10, operations_max: int = 128, level: Optional[WriteLevel] = None
+        self,
+        *,
+        timeout: Time = 10,
+        operations_max: int = 128,
+        level: Optional[WriteLevel] = None,
+        op_id: Optional[str] = None,
     ) -> Transaction:
         """Several keys as one: `async with keyspace.transaction() as txn: …`
 
@@ -308,7 +329,7 @@ class Keyspace:
         """
         duration_ms = arguments.millis(timeout, "a timeout")
         operations = arguments.number(operations_max, "operations_max")
-        return Transaction(_native.Transaction(self._native, operations, duration_ms, write_level(level)))
+        return Transaction(_native.Transaction(self._native, operations, duration_ms, write_level(level), op_id))
 
     async def transact(
         self,
@@ -317,14 +338,16 @@ class Keyspace:
         timeout: Time = 10,
         operations_max: int = 128,
         level: Optional[WriteLevel] = None,
+        op_id: Optional[str] = None,
     ) -> T:
         """Awaits `body` in a transaction, and again when it met another one, so it should do nothing else."""
         attempts = Attempts(timeout)
         while True:
             try:
                 async with self.transaction(
-                    timeout=attempts.seconds_left, operations_max=operations_max, level=level
+                    timeout=attempts.seconds_left, operations_max=operations_max, level=level, op_id=op_id
                 ) as txn:
+                    attempts.begin(txn._native)
                     result = await body(txn)
                 return result
             except TransactionConflict as conflict:

@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 from types import TracebackType
-from typing import Dict, List, Optional, Type
+from typing import Dict, List, Optional, Type, TypeVar
 
 from .. import _native, arguments, options
 from ..arguments import Data
 from ..buffered_writes import BufferedWrites
+from ..collections.operation import Operation
 from ..results import Entry, entry_of
 from .feeds import Scan
 from .waiting import answered
+
+T = TypeVar("T")
 
 
 class Transaction(BufferedWrites):
@@ -23,10 +26,30 @@ class Transaction(BufferedWrites):
         """What a key holds, with the transaction's own writes."""
         return entry_of(await answered(self._native.get(arguments.key(key))))
 
-    async def scan(self, prefix: Data = b"", *, start: Data = b"", end: Data = b"") -> List[Entry]:
-        """All entries whose keys begin so, in order. No key among them can appear, vanish or change unnoticed."""
-        keys = options.key_range(prefix, start, end)
-        return [entry_of(facts) for facts in await answered(self._native.scan(keys))]
+    async def scan(
+        self,
+        prefix: Data = b"",
+        *,
+        start: Data = b"",
+        end: Data = b"",
+        limit: Optional[int] = None,
+        descending: bool = False,
+    ) -> List[Entry]:
+        """All entries whose keys begin so, in order. No key among them can appear, vanish or change unnoticed.
+
+        With `descending` and a `limit`, only the end of the range is read.
+        """
+        keys, limit = options.key_range(prefix, start, end), options.scan_limit(limit)
+        if descending and limit is not None:
+            found = await answered(self._native.last(keys, limit))
+        else:
+            found = await answered(self._native.scan(keys))
+            found = (found[::-1] if descending else found)[:limit]
+        return [entry_of(facts) for facts in found]
+
+    async def run(self, key: Data, operation: Operation[T]) -> T:
+        """Runs an operation on a set, a sorted set or a list. It reads the key; `change_members` does not."""
+        return operation.decode(*await answered(self._native.run(arguments.key(key), operation.request)))
 
     async def fields(self, key: Data) -> Dict[bytes, bytes]:
         """Returns the fields of a map, including the transaction's own writes."""
@@ -65,9 +88,18 @@ class View:
         """What a key held then."""
         return entry_of(await answered(self._open.get(arguments.key(key))))
 
-    def scan(self, prefix: Data = b"", *, start: Data = b"", end: Data = b"") -> Scan:
+    def scan(
+        self,
+        prefix: Data = b"",
+        *,
+        start: Data = b"",
+        end: Data = b"",
+        limit: Optional[int] = None,
+        descending: bool = False,
+    ) -> Scan:
         """The entries of then whose keys begin so, in order."""
-        return Scan(self._open.scan(options.Scanning(options.key_range(prefix, start, end))))
+        keys, limit = options.key_range(prefix, start, end), options.scan_limit(limit)
+        return Scan(self._open.scan(options.Scanning(keys, limit=limit, descending=bool(descending))))
 
     async def __aenter__(self) -> View:
         self._view = await answered(_native.open_view(self._keyspace))

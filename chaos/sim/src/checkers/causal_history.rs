@@ -203,6 +203,7 @@ fn fill_replaced(history: &OperationHistory, dots: &[Dot], writes: &mut [KeyWrit
             WriteIntent::Blind
             | WriteIntent::Overwrite
             | WriteIntent::IfAbsent
+            | WriteIntent::IfWithin(_)
             | WriteIntent::IfValue(_) => from_receipt.clone(),
         };
         if let Some(replaced) = &mut replaced {
@@ -345,6 +346,7 @@ pub(super) fn describe_action(action: &ClientAction) -> String {
                 WriteIntent::Overwrite => "overwrite".to_string(),
                 WriteIntent::IfAbsent => "if-absent".to_string(),
                 WriteIntent::IfValue(_) => "if-value".to_string(),
+                WriteIntent::IfWithin(_) => "if-within".to_string(),
                 WriteIntent::IfContext(context) => {
                     format!("if-context {}", format_context(context))
                 }

@@ -27,7 +27,7 @@ pub(super) fn check(key: &KeyHistory<'_>, state: &FinalClusterState) -> CheckerR
 
 fn check_blind(key: &KeyHistory<'_>, write: &KeyWrite<'_>) -> CheckerResult {
     let max_versions = match write.intent {
-        WriteIntent::Blind | WriteIntent::IfValue(_) => 1,
+        WriteIntent::Blind | WriteIntent::IfValue(_) | WriteIntent::IfWithin(_) => 1,
         WriteIntent::IfAbsent => 0,
         WriteIntent::Context(_) | WriteIntent::Overwrite | WriteIntent::IfContext(_) => {
             return Ok(());

@@ -208,6 +208,7 @@ fn revealed_dots(operation: &Operation) -> Vec<Dot> {
             | ReadResult::Validated(_)
             | ReadResult::Mirrored(..)
             | ReadResult::Leases(_)
+            | ReadResult::LeasePage(_)
             | ReadResult::BackupDelta(_)
             | ReadResult::RecoveredWrites { .. },
         )

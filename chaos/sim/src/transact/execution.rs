@@ -429,6 +429,7 @@ impl TxnExecution {
             | ReadResult::Changes(_)
             | ReadResult::Validated(_)
             | ReadResult::Leases(_)
+            | ReadResult::LeasePage(_)
             | ReadResult::BackupDelta(_)
             | ReadResult::RecoveredWrites { .. }
             | ReadResult::Annotated(_)

@@ -86,7 +86,9 @@ impl World {
                 self.check_key_count(node, shard, digest.keys)?;
                 state.digests.push(digest);
             }
+            let scanned_before = state.scanned.len();
             self.scan_shard(node, shard, &mut state)?;
+            self.check_descending_scan(node, shard, state.scanned.iter().skip(scanned_before))?;
         }
         state.scanned.sort();
         Ok(state)
@@ -131,6 +133,42 @@ impl World {
             from = [last.as_ref(), &[0]].concat().into();
             record_page(keys, state);
         }
+    }
+
+    /// Checks that a descending scan in small pages returns the keys of the `ascending` one, in reverse.
+    fn check_descending_scan<'a>(
+        &self,
+        node: usize,
+        shard: ShardId,
+        ascending: impl DoubleEndedIterator<Item = &'a Bytes>,
+    ) -> CheckerResult {
+        let mut found: Vec<Bytes> = Vec::new();
+        loop {
+            let query = Query::Scan {
+                shard,
+                from: Bytes::new(),
+                to: found.last().cloned(),
+                limit: 3,
+                filter: ScanFilter::LiveDescending,
+                keys_only: false,
+            };
+            let ReadResult::Page { keys, more } = self.query_engine(node, &query)? else {
+                break;
+            };
+            found.extend(keys.into_iter().map(|(key, _)| key));
+            if !more || !found.is_sorted_by(|earlier, later| earlier > later) {
+                break;
+            }
+        }
+
+        if ascending.rev().eq(&found) {
+            return Ok(());
+        }
+        let message = format!(
+            "n{}: a descending scan of {shard:?} returned {found:?}, unlike an ascending one",
+            node + 1
+        );
+        Err(Violation::new("read", self.queue.now(), message))
     }
 
     fn query_engine(&self, node: usize, query: &Query) -> Result<ReadResult, Box<Violation>> {

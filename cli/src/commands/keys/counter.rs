@@ -14,6 +14,7 @@ pub(crate) async fn run(app: &mut App<'_>, command: CounterCommand) -> CommandRe
         CounterCommand::Add {
             key,
             by,
+            bounds,
             ttl,
             write_level,
             op_id,
@@ -26,7 +27,11 @@ pub(crate) async fn run(app: &mut App<'_>, command: CounterCommand) -> CommandRe
                 ..WriteOptions::default()
             };
             app.check_retry(options.op_id).await?;
-            let added = app.client().await?.add(key.bytes()?, by, &options).await?;
+            let added = app
+                .client()
+                .await?
+                .add_within(key.bytes()?, by, bounds.range(), &options)
+                .await?;
             session.save_token(&added.written.session)?;
             let mut as_json = json::written(&added.written);
             if let Some(object) = as_json.as_object_mut() {

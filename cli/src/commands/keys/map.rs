@@ -49,9 +49,10 @@ pub(crate) async fn run(app: &mut App<'_>, command: MapCommand) -> CommandResult
             key,
             field,
             by,
+            bounds,
             write,
         } => {
-            let fields = Fields::new().add(field.as_bytes(), by);
+            let fields = Fields::new().add_within(field.as_bytes(), by, bounds.range());
             let changed = write_fields(app, &key, fields, Intent::Blind, write).await?;
             print_write_result(app, &changed, &changed.number.to_string())
         }

@@ -36,6 +36,7 @@ pub(crate) async fn run(app: &mut App<'_>, args: ScanArgs) -> CommandResult {
         .client()
         .await?
         .scan(query)
+        .with_descending(args.descending)
         .with_large_maps(args.large_maps);
     let mut in_conflict: u64 = 0;
     while let Some(page) = scan.next_entries().await? {

@@ -79,7 +79,7 @@ pub(crate) async fn run(app: &mut App<'_>, command: KeyspaceCommand) -> CommandR
     }
 }
 
-/// Runs `kv keyspace alter`. A quota, the layout of the leaders and the history each have a call of their own.
+/// Runs `kv keyspace alter`. Some options have a call of their own.
 async fn change(app: &mut App<'_>, admin: &Admin, args: AlterArgs) -> CommandResult {
     let done = if let Some(max_bytes) = args.max_size {
         sizes::set_quota(app, admin, &args.name, max_bytes).await?;
@@ -90,6 +90,9 @@ async fn change(app: &mut App<'_>, admin: &Admin, args: AlterArgs) -> CommandRes
     } else if let Some(length) = args.history {
         sizes::set_history(app, admin, &args.name, length).await?;
         "the length of the history was changed"
+    } else if let Some(is_strict) = args.strict_zones {
+        sizes::set_strict_zones(app, admin, &args.name, is_strict).await?;
+        "the option was changed"
     } else {
         return Box::pin(alter::run(app, admin, args)).await;
     };
@@ -118,7 +121,7 @@ async fn create(
     Ok(CommandStatus::Success)
 }
 
-/// Sets the quota and the history, if they are given, of a keyspace that the command has just created.
+/// Sets the options that have a call of their own, for a keyspace that the command has just created.
 pub(crate) async fn set_initial_limits(
     app: &mut App<'_>,
     admin: &Admin,
@@ -128,6 +131,11 @@ pub(crate) async fn set_initial_limits(
     let after_creation = |failure: Failure| failure.after_change("the keyspace was created");
     if let Some(max_bytes) = options.max_size {
         sizes::set_quota(app, admin, name, max_bytes)
+            .await
+            .map_err(after_creation)?;
+    }
+    if options.strict_zones {
+        sizes::set_strict_zones(app, admin, name, true)
             .await
             .map_err(after_creation)?;
     }
@@ -275,6 +283,7 @@ pub(crate) async fn failover(
         max_size: None,
         leaders: None,
         history: None,
+        strict_zones: None,
         cancel: false,
         no_wait: false,
         wait,

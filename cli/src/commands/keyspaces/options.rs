@@ -32,6 +32,7 @@ pub(super) fn format_options(keyspace: &wire::Keyspace) -> String {
         .map(|(flag, value)| format!("--{flag} {value}"))
         .collect();
     parts.extend(keyspace.hash_tags.then(|| "--hash-tags".to_owned()));
+    parts.extend(keyspace.strict_zones.then(|| "--strict-zones".to_owned()));
     if let Some(altering) = &keyspace.altering {
         let change = if altering.shards > keyspace.shards {
             format!("splitting into {} shards", altering.shards)

@@ -72,6 +72,26 @@ pub(super) async fn set_history(
     Ok(())
 }
 
+pub(super) async fn set_strict_zones(
+    app: &mut App<'_>,
+    admin: &Admin,
+    name: &str,
+    is_strict: bool,
+) -> Result<(), Failure> {
+    let change = control::change(admin, ResendPolicy::Safe, |node| async move {
+        let keyspace = name.to_owned();
+        node.keyspace_strict_zones(wire::StrictZonesRequest {
+            keyspace,
+            is_strict,
+        })
+        .await
+    });
+    Box::pin(change).await?;
+
+    control::await_propagation(app, admin).await;
+    Ok(())
+}
+
 pub(super) async fn show(
     app: &mut App<'_>,
     admin: &Admin,
@@ -185,6 +205,7 @@ fn to_json(keyspace: &wire::Keyspace, size: Option<&wire::KeyspaceSize>) -> Valu
             let leaders = json!({"layout": size.leaders, "busy_zones": size.busy_zones});
             fields.insert("leaders".to_owned(), leaders);
         }
+        fields.insert("strict_zones".to_owned(), keyspace.strict_zones.into());
         let history = json!({"length_ms": size.history_ms, "since_ms": size.history_since_ms});
         fields.insert("history".to_owned(), history);
         let size = json!({

@@ -31,7 +31,30 @@ pub(crate) async fn run(app: &mut App<'_>, command: LeaseCommand) -> CommandResu
             Ok(CommandStatus::Success)
         }
         LeaseCommand::Show { name } => show(app, client.lease_show(arg_bytes(&name)).await?),
+        LeaseCommand::List { prefix } => {
+            list(
+                app,
+                &client,
+                prefix.as_deref().map(arg_bytes).unwrap_or_default(),
+            )
+            .await
+        }
     }
+}
+
+async fn list(
+    app: &mut App<'_>,
+    client: &meridian_client::Client,
+    prefix: bytes::Bytes,
+) -> CommandResult {
+    let held = client.lease_list(prefix).await?;
+    if held.is_empty() {
+        app.out.hint("no client holds a lease");
+    }
+    for info in held {
+        print(app, &info.lease, info.ttl, Some(info.acquired_at_ms))?;
+    }
+    Ok(CommandStatus::Success)
 }
 
 fn show(app: &mut App<'_>, info: Option<LeaseShown>) -> CommandResult {

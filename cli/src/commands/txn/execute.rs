@@ -2,7 +2,7 @@
 //! `--read-only`, against a view of the keyspace.
 
 use bytes::Bytes;
-use meridian_client::{Client, Entry, Error, KeyRange, ScanQuery, Txn, View};
+use meridian_client::{Client, Entry, Error, Fields, KeyRange, Scan, ScanQuery, Txn, View};
 
 use super::output;
 use super::script::{ScriptEnd, ScriptStep, TransactionScript, parse};
@@ -23,11 +23,7 @@ pub(super) enum StepResult {
 
 pub(super) async fn run(app: &mut App<'_>, args: &TxnArgs, text: &str) -> CommandResult {
     let script = parse(text).map_err(Failure::Usage)?;
-    if args.op_id.is_some() {
-        return Err(Failure::usage(
-            "--op-id applies only to a JSON transaction, not to a line-by-line script",
-        ));
-    }
+    app.check_retry(args.op_id).await?;
     let client = app.client().await?;
     if args.read_only {
         return run_read_only(app, &client, &script).await;
@@ -51,6 +47,9 @@ async fn run_and_commit(
 ) -> CommandResult {
     let body = |txn: Txn| async move {
         txn.set_level(args.write_level.unwrap_or_default());
+        if let Some(op_id) = args.op_id {
+            txn.set_op_id(op_id);
+        }
         execute_steps(&txn, steps).await
     };
     let committed = Box::pin(client.txn(&args.options(), body)).await?;
@@ -98,6 +97,25 @@ pub(super) async fn execute_step(txn: &Txn, step: ScriptStep) -> Result<StepResu
             .map(StepResult::Keys),
         ScriptStep::Put(key, value) => txn.put(key, value).map(|()| StepResult::Write),
         ScriptStep::Delete(key) => txn.delete(key).map(|()| StepResult::Write),
+        ScriptStep::Last(count, prefix) => txn
+            .last_entries(&KeyRange::prefix(prefix), count)
+            .await
+            .map(StepResult::Keys),
+        ScriptStep::Add {
+            key,
+            field,
+            by,
+            bounds,
+        } => match field {
+            Some(field) => {
+                txn.change_fields(key, Fields::new().add_within(field, by, bounds.range()))
+            }
+            None => txn.add_within(key, by, bounds.range()),
+        }
+        .map(|()| StepResult::Write),
+        ScriptStep::Members(key, op) => txn
+            .change_members(key, (*op).into())
+            .map(|()| StepResult::Write),
     }
 }
 
@@ -119,24 +137,32 @@ async fn run_read_only(
 }
 
 pub(super) fn read_only_error() -> Failure {
-    Failure::usage("put and delete are not allowed in a --read-only transaction")
+    Failure::usage("put, delete and other writes are not allowed in a --read-only transaction")
 }
 
 /// Executes one read of a script against a view. Callers reject writes beforehand.
 pub(super) async fn read_step(view: &View, step: ScriptStep) -> Result<StepResult, Failure> {
     match step {
         ScriptStep::Get(key) => Ok(StepResult::Key(Box::new(view.entry(key).await?))),
-        ScriptStep::Scan(prefix) => Ok(StepResult::Keys(scan(view, prefix).await?)),
-        ScriptStep::Put(..) | ScriptStep::Delete(_) => Err(read_only_error()),
+        ScriptStep::Scan(prefix) => Ok(StepResult::Keys(collect(scan(view, prefix)).await?)),
+        ScriptStep::Last(count, prefix) => Ok(StepResult::Keys(
+            collect(scan(view, prefix).with_descending(true).with_limit(count)).await?,
+        )),
+        ScriptStep::Put(..)
+        | ScriptStep::Delete(_)
+        | ScriptStep::Add { .. }
+        | ScriptStep::Members(..) => Err(read_only_error()),
     }
 }
 
-async fn scan(view: &View, prefix: Bytes) -> Result<Vec<Entry>, Error> {
-    let query = ScanQuery {
+fn scan(view: &View, prefix: Bytes) -> Scan {
+    view.scan(ScanQuery {
         prefix,
         ..ScanQuery::default()
-    };
-    let mut scan = view.scan(query);
+    })
+}
+
+async fn collect(mut scan: Scan) -> Result<Vec<Entry>, Error> {
     let mut entries = Vec::new();
     while let Some(page) = scan.next_entries().await? {
         entries.extend(page);

@@ -41,7 +41,7 @@ pub(crate) async fn run(app: &mut App<'_>, args: TxnArgs) -> CommandResult {
     if from_stdin && (args.interactive || std::io::stdin().is_terminal()) {
         if args.op_id.is_some() {
             return Err(Failure::usage(
-                "--op-id applies only to a JSON transaction, not to lines typed at a terminal: pass the JSON in a file or through a pipe",
+                "--op-id does not apply to lines typed at a terminal: pass the transaction in a file or through a pipe",
             ));
         }
         return interactive::run(app, &args).await;

@@ -1,19 +1,33 @@
 //! Parser for transaction scripts, which have one operation per line.
 
 use bytes::Bytes;
+use meridian_client::collections::{CollectionType, Member, MemberOp};
+use meridian_client::proto::kv::v1::member_op::Action;
+
+use crate::args::BoundsArgs;
 
 /// A read or write operation in a script.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq)]
 pub(super) enum ScriptStep {
     Get(Bytes),
     /// Reads all keys with this prefix.
     Scan(Bytes),
     Put(Bytes, Bytes),
     Delete(Bytes),
+    /// Reads this many keys from the end of a prefix.
+    Last(usize, Bytes),
+    /// Increments a counter, or a field of a map.
+    Add {
+        key: Bytes,
+        field: Option<Bytes>,
+        by: i64,
+        bounds: BoundsArgs,
+    },
+    Members(Bytes, Box<MemberOp>),
 }
 
 /// A parsed line of a script.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq)]
 pub(super) enum ScriptLine {
     /// A comment or an empty line.
     Blank,
@@ -30,21 +44,20 @@ pub(super) enum ScriptEnd {
 }
 
 /// A completely parsed script.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq)]
 pub(super) struct TransactionScript {
     pub(super) steps: Vec<ScriptStep>,
     /// The final command, or `None` if the script has neither `commit` nor `abort`.
     pub(super) end: Option<ScriptEnd>,
 }
 
-pub(super) const COMMAND_SUMMARY: &str =
-    "get KEY, scan [PREFIX], put KEY VALUE, delete KEY, commit, abort";
+pub(super) const COMMAND_SUMMARY: &str = "get KEY, scan [PREFIX], last COUNT [PREFIX], put KEY VALUE, delete KEY, add KEY AMOUNT, map add, list push, set add, sorted-set add, commit, abort";
 
 impl ScriptStep {
     pub(super) const fn is_write(&self) -> bool {
         match self {
-            Self::Put(..) | Self::Delete(_) => true,
-            Self::Get(_) | Self::Scan(_) => false,
+            Self::Put(..) | Self::Delete(_) | Self::Add { .. } | Self::Members(..) => true,
+            Self::Get(_) | Self::Scan(_) | Self::Last(..) => false,
         }
     }
 }
@@ -60,6 +73,26 @@ pub(super) fn parse_line(line: &str) -> Result<ScriptLine, String> {
         ["scan", prefix] => ScriptLine::Step(ScriptStep::Scan(bytes(prefix))),
         ["put", key, value] => ScriptLine::Step(ScriptStep::Put(bytes(key), bytes(value))),
         ["delete", key] => ScriptLine::Step(ScriptStep::Delete(bytes(key))),
+        ["last", count] => ScriptLine::Step(ScriptStep::Last(number(count)?, Bytes::new())),
+        ["last", count, prefix] => {
+            ScriptLine::Step(ScriptStep::Last(number(count)?, bytes(prefix)))
+        }
+        ["add", key, by, options @ ..] => {
+            ScriptLine::Step(parse_add(bytes(key), None, by, options)?)
+        }
+        ["map", "add", key, field, by, options @ ..] => {
+            ScriptLine::Step(parse_add(bytes(key), Some(bytes(field)), by, options)?)
+        }
+        [
+            kind @ ("list" | "set" | "sorted-set"),
+            action,
+            key,
+            member,
+            rest @ ..,
+        ] => {
+            let op = parse_member_op(kind, action, bytes(member), rest)?;
+            ScriptLine::Step(ScriptStep::Members(bytes(key), Box::new(op)))
+        }
         ["commit"] => ScriptLine::Commit,
         ["abort"] => ScriptLine::Abort,
         _ => {
@@ -69,6 +102,57 @@ pub(super) fn parse_line(line: &str) -> Result<ScriptLine, String> {
         }
     };
     Ok(line)
+}
+
+fn number<T: std::str::FromStr>(text: &str) -> Result<T, String> {
+    text.parse()
+        .map_err(|_invalid| format!("{text:?} is not a valid number"))
+}
+
+fn parse_add(
+    key: Bytes,
+    field: Option<Bytes>,
+    by: &str,
+    options: &[&str],
+) -> Result<ScriptStep, String> {
+    let (min, max) = match *options {
+        [] => (None, None),
+        ["--min", min] => (Some(min), None),
+        ["--max", max] => (None, Some(max)),
+        ["--min", min, "--max", max] | ["--max", max, "--min", min] => (Some(min), Some(max)),
+        _ => return Err("only --min N and --max N may follow the amount".to_owned()),
+    };
+    let bounds = BoundsArgs {
+        min: min.map(number).transpose()?,
+        max: max.map(number).transpose()?,
+    };
+    Ok(ScriptStep::Add {
+        key,
+        field,
+        by: number(by)?,
+        bounds,
+    })
+}
+
+fn parse_member_op(
+    kind: &str,
+    action: &str,
+    value: Bytes,
+    rest: &[&str],
+) -> Result<MemberOp, String> {
+    let (collection, action, score) = match (kind, action, rest) {
+        ("list", "push", []) => (CollectionType::List, Action::Push, 0.0),
+        ("set", "add", []) => (CollectionType::Set, Action::Add, 0.0),
+        ("set", "remove", []) => (CollectionType::Set, Action::Remove, 0.0),
+        ("sorted-set", "add", [score]) => (CollectionType::SortedSet, Action::Add, number(score)?),
+        ("sorted-set", "remove", []) => (CollectionType::SortedSet, Action::Remove, 0.0),
+        _ => return Err("expected list push KEY ELEMENT, set add|remove KEY MEMBER, sorted-set add KEY MEMBER SCORE or sorted-set remove KEY MEMBER".to_owned()),
+    };
+    Ok(MemberOp {
+        members: vec![Member { value, score }],
+        from_back: action == Action::Push,
+        ..MemberOp::new(collection, action)
+    })
 }
 
 /// Parses a complete script. No command may follow `commit` or `abort`.

@@ -62,6 +62,11 @@ pub(super) struct FirstImport {
 impl FirstImport {
     /// Makes the checks that need no input, because validating a large file takes minutes.
     pub(super) async fn prepare(app: &mut App<'_>, args: &ImportArgs) -> Result<Self, Failure> {
+        if args.creation.keyspace.strict_zones {
+            return Err(Failure::usage(
+                "--strict-zones would apply only after this import; create the keyspace with it first, and omit --create",
+            ));
+        }
         let directory = args
             .creation
             .sort_dir

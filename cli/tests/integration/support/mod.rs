@@ -144,7 +144,14 @@ impl MockNode {
             }
             Operation::Add(add) => state.add(&add),
             Operation::ChangeFields(change) => state.put_map(change),
-            Operation::Expire(_) | Operation::ChangeMembers(_) => {
+            // The reply of a release without reservations.
+            Operation::ReservingGet(_) => {
+                transactions::error_outcome("INVALID_ARGUMENT", kv::Effect::None, 3)
+            }
+            Operation::Expire(_)
+            | Operation::ChangeMembers(_)
+            | Operation::BoundedWrite(_)
+            | Operation::DescendingScan(_) => {
                 transactions::error_outcome("UNSUPPORTED", kv::Effect::None, 12)
             }
             Operation::Scan(scan) => kv::outcome::Outcome::Scan(state.scan(&scan)),

@@ -147,6 +147,7 @@ impl MockNodeState {
                 )
             }
             // The mock does not implement these actions in transactions.
+            Action::BoundedWrite(bounded) => (bounded.key().unwrap().clone(), None),
             Action::Add(kv::Add { key, .. })
             | Action::Expire(kv::Expire { key, .. })
             | Action::ChangeMembers(kv::ChangeMembers { key, .. })

@@ -77,7 +77,12 @@ fn op_id(operation: kv::operation::Operation) -> Option<kv::OpId> {
         Operation::ChangeFields(change) => change.op_id,
         Operation::ChangeMembers(change) => change.op_id,
         Operation::Transact(transact) => transact.op_id,
-        Operation::Get(_) | Operation::Scan(_) | Operation::Validate(_) => None,
+        Operation::BoundedWrite(mut bounded) => bounded.op_id_mut()?.take(),
+        Operation::Get(_)
+        | Operation::ReservingGet(_)
+        | Operation::Scan(_)
+        | Operation::DescendingScan(_)
+        | Operation::Validate(_) => None,
     }
 }
 

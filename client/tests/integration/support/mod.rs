@@ -222,25 +222,31 @@ fn serve(operation: &kv::Operation, node: Option<&str>) -> kv::outcome::Outcome 
         node: node.to_owned(),
     });
     match operation.operation.as_ref().unwrap() {
-        Operation::Get(get) => kv::outcome::Outcome::Get(kv::GetResponse {
-            found: true,
-            siblings: vec![kv::Sibling {
-                value: get.key.clone(),
-                ..kv::Sibling::default()
-            }],
-            served_by,
-            ..kv::GetResponse::default()
-        }),
+        Operation::Get(kv::Get { key, .. })
+        | Operation::ReservingGet(kv::ReservingGet { key, .. }) => {
+            kv::outcome::Outcome::Get(kv::GetResponse {
+                found: true,
+                siblings: vec![kv::Sibling {
+                    value: key.clone(),
+                    ..kv::Sibling::default()
+                }],
+                served_by,
+                ..kv::GetResponse::default()
+            })
+        }
         Operation::Put(_)
         | Operation::Delete(_)
         | Operation::Add(_)
         | Operation::Expire(_)
         | Operation::ChangeFields(_)
+        | Operation::BoundedWrite(_)
         | Operation::ChangeMembers(_) => kv::outcome::Outcome::Write(kv::WriteResponse {
             served_by,
             ..kv::WriteResponse::default()
         }),
-        Operation::Scan(scan) => kv::outcome::Outcome::Scan(page_after(&scan.page_token)),
+        Operation::Scan(scan) | Operation::DescendingScan(scan) => {
+            kv::outcome::Outcome::Scan(page_after(&scan.page_token))
+        }
         Operation::Transact(_) => kv::outcome::Outcome::Transact(kv::TransactResponse {
             succeeded: true,
             served_by,

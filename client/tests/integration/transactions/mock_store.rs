@@ -60,6 +60,11 @@ impl MockStore {
         use kv::operation::Operation;
         match operation.operation.as_ref().unwrap() {
             Operation::Get(get) => self.get(get),
+            Operation::ReservingGet(get) => self.get(&kv::Get {
+                key: get.key.clone(),
+                stamped: get.stamped,
+                ..kv::Get::default()
+            }),
             Operation::Scan(scan) => self.scan(scan),
             Operation::Validate(validate) => Outcome::Validate(kv::ValidateResponse {
                 holds: validate
@@ -79,6 +84,8 @@ impl MockStore {
             Operation::Add(_)
             | Operation::Expire(_)
             | Operation::ChangeFields(_)
+            | Operation::BoundedWrite(_)
+            | Operation::DescendingScan(_)
             | Operation::ChangeMembers(_) => {
                 Outcome::Error(error("UNSUPPORTED", kv::Effect::None, false))
             }
@@ -216,6 +223,7 @@ impl MockStore {
                 self.set(add.key.clone(), Some((current + add.by).to_string().into()));
                 (add.key, written())
             }
+            Action::BoundedWrite(bounded) => (bounded.key().unwrap().clone(), written()),
             Action::Expire(expire) => (expire.key, written()),
             Action::ChangeFields(change) => (change.key, written()),
             Action::ChangeMembers(change) => (change.key, written()),

@@ -78,6 +78,9 @@ impl TransactionFixture {
             | kv::operation::Operation::Expire(_)
             | kv::operation::Operation::ChangeFields(_)
             | kv::operation::Operation::ChangeMembers(_)
+            | kv::operation::Operation::BoundedWrite(_)
+            | kv::operation::Operation::ReservingGet(_)
+            | kv::operation::Operation::DescendingScan(_)
             | kv::operation::Operation::Scan(_)
             | kv::operation::Operation::Validate(_) => None,
         };
@@ -91,12 +94,13 @@ fn operation_name(operation: &kv::Operation) -> &'static str {
         kv::operation::Operation::Get(_) => "get",
         kv::operation::Operation::Put(_) => "put",
         kv::operation::Operation::Delete(_) => "delete",
-        kv::operation::Operation::Add(_) => "add",
+        kv::operation::Operation::Add(_) | kv::operation::Operation::BoundedWrite(_) => "add",
+        kv::operation::Operation::ReservingGet(_) => "reserve",
         kv::operation::Operation::Expire(_) => "expire",
         kv::operation::Operation::ChangeFields(_) | kv::operation::Operation::ChangeMembers(_) => {
             "fields"
         }
-        kv::operation::Operation::Scan(_) => "scan",
+        kv::operation::Operation::Scan(_) | kv::operation::Operation::DescendingScan(_) => "scan",
         kv::operation::Operation::Transact(_) => "transact",
         kv::operation::Operation::Validate(_) => "validate",
     }
@@ -299,9 +303,17 @@ async fn closure_is_retried_after_conflicts_until_it_commits() {
         .into_iter()
         .map(|transact| transact.op_id.unwrap().id)
         .collect();
-    op_ids.sort();
     op_ids.dedup();
-    assert_eq!(op_ids.len(), 4, "each attempt is an operation of its own");
+    assert_eq!(
+        op_ids.len(),
+        2,
+        "the attempts after a loss share the op id that ranks their turns"
+    );
+    let turns = fixture
+        .received_names()
+        .into_iter()
+        .filter(|name| *name == "reserve");
+    assert_eq!(turns.count(), 6, "three attempts take turns at both keys");
 }
 
 #[tokio::test]

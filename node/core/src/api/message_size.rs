@@ -139,9 +139,10 @@ fn query_size(query: &Query) -> usize {
         | Query::StampedGet { .. }
         | Query::Metadata { .. }
         | Query::Range { .. } => OVERHEAD,
-        Query::RecoveredWrites { from, .. } | Query::BackupDelta(BackupQuery { from, .. }) => {
-            from.len() + OVERHEAD
-        }
+        Query::Reserving { key, .. } => key.len() + OVERHEAD,
+        Query::RecoveredWrites { from, .. }
+        | Query::LeasePage { from, .. }
+        | Query::BackupDelta(BackupQuery { from, .. }) => from.len() + OVERHEAD,
         Query::Changes(_) => KEY_SIZE_BYTES_MAX + OVERHEAD,
         Query::Invalidation(query) => query.prefix.len() + OVERHEAD,
         Query::Leases { names, .. } => names.iter().map(Bytes::len).sum::<usize>() + OVERHEAD,
@@ -257,6 +258,7 @@ fn read_result_size(result: &ReadResult) -> usize {
             .iter()
             .map(|(key, set)| key.len() + siblings_size(set))
             .sum(),
+        ReadResult::LeasePage(leases) => leases.iter().map(|(name, _)| name.len() + OVERHEAD).sum(),
         ReadResult::Leases(leases) => leases.len() * OVERHEAD,
         ReadResult::Annotated(annotated) => {
             read_result_size(&annotated.result) + annotated.seen.len() * 16 + OVERHEAD

@@ -34,6 +34,28 @@ pub enum WriteIntent {
     IfContext(CausalContext),
     /// Writes only if the key has exactly one version, with this value.
     IfValue(Bytes),
+    /// Like `Blind`, for increments. Writes only if each sum lies within its bounds. Requires feature level `MULTI_SITE`.
+    IfWithin(Vec<SumBounds>),
+}
+
+/// The range in which the result of an increment must lie.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SumBounds {
+    /// The field of a map, or `None` for a plain counter.
+    pub field: Option<Bytes>,
+    /// The lowest sum.
+    pub min: i64,
+    /// The highest sum.
+    pub max: i64,
+}
+
+impl SumBounds {
+    /// Returns an upper bound of the encoded size of `all`.
+    pub(crate) fn encoded_bytes(all: &[Self]) -> usize {
+        all.iter()
+            .map(|bounds| bounds.field.as_ref().map_or(0, Bytes::len) + 32)
+            .sum()
+    }
 }
 
 impl WriteIntent {
@@ -42,7 +64,7 @@ impl WriteIntent {
     pub const fn is_conditional(&self) -> bool {
         match self {
             Self::Blind | Self::Context(_) | Self::Overwrite => false,
-            Self::IfAbsent | Self::IfContext(_) | Self::IfValue(_) => true,
+            Self::IfAbsent | Self::IfContext(_) | Self::IfValue(_) | Self::IfWithin(_) => true,
         }
     }
 }

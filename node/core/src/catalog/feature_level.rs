@@ -247,6 +247,9 @@ impl FeatureLevel {
     /// Watch revisions are valid in every zone, and a successor inherits the history. Same level as `TTL_CHANGES`.
     pub const CHANGE_FEED: Self = Self::TTL_CHANGES;
 
+    /// Bounded increments, reservations, descending scans, lists of leases and strict zones. Same level as `TTL_CHANGES`.
+    pub const MULTI_SITE: Self = Self::TTL_CHANGES;
+
     /// The newest level that this release supports.
     pub const NEWEST: Self = Self::TTL_CHANGES;
 

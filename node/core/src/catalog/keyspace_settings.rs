@@ -26,6 +26,8 @@ pub struct KeyspaceSettings {
     pub pops: Option<PopPolicy>,
     /// The time for which shards keep their changes for watchers, in addition to `watch_bytes`.
     pub history_ms: Option<u64>,
+    /// Whether keys and values must not even pass through a zone that does not store the keyspace.
+    pub strict_zones: Option<bool>,
 }
 
 impl KeyspaceSettings {
@@ -46,6 +48,7 @@ impl KeyspaceSettings {
             read_leases: merge(self.read_leases, change.read_leases),
             pops: merge(self.pops, change.pops),
             history_ms: merge(self.history_ms, change.history_ms),
+            strict_zones: merge(self.strict_zones, change.strict_zones),
         }
     }
 
@@ -56,12 +59,14 @@ impl KeyspaceSettings {
             read_leases,
             pops,
             history_ms,
+            strict_zones,
         } = self;
         let levels = [
             conflicts.map(|_| FeatureLevel::COUNTERS),
             read_leases.map(|_| FeatureLevel::WAN),
             pops.map(|_| FeatureLevel::WAN),
             history_ms.map(|_| FeatureLevel::CHANGE_FEED),
+            strict_zones.map(|_| FeatureLevel::MULTI_SITE),
         ];
         levels.into_iter().flatten().max().unwrap_or_default()
     }
@@ -137,6 +142,19 @@ impl Catalog {
     /// Returns the settings of a keyspace, whether or not its mode supports them.
     pub fn settings(&self, keyspace: &Keyspace) -> KeyspaceSettings {
         self.lineages.get(keyspace.lineage).settings
+    }
+
+    /// Returns whether the keys and values of a keyspace must not pass through `zone`.
+    pub fn excludes_zone(&self, keyspace: &Keyspace, zone: ZoneId) -> bool {
+        let policy = &keyspace.policy;
+        !policy.zones.contains(&zone)
+            && policy.witness != Some(zone)
+            && self.has_strict_zones(keyspace)
+    }
+
+    /// Returns whether a keyspace's data must stay in its zones.
+    pub fn has_strict_zones(&self, keyspace: &Keyspace) -> bool {
+        self.settings(keyspace).strict_zones == Some(true)
     }
 
     /// Returns the conflict policy of a keyspace.

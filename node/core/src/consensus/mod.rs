@@ -550,6 +550,11 @@ impl Group {
         self.queue.len().saturating_add(self.control_queue.len())
     }
 
+    /// Returns the index of the last proposal, unless some are still queued.
+    pub(crate) fn last_proposed_index(&self) -> Option<u64> {
+        (self.queued_ops() == 0).then(|| self.raft.raft.raft_log.last_index())
+    }
+
     /// Returns the number of queued operations, the number of queued reads, and whether the queue
     /// of writes from other zones is empty. Callers compare two results to detect new work.
     pub(crate) fn pending_work(&self) -> (usize, usize, bool) {

@@ -45,6 +45,7 @@ fn depends_on_policy(settings: KeyspaceSettings) -> bool {
     let others = KeyspaceSettings {
         conflicts: None,
         history_ms: None,
+        strict_zones: None,
         ..settings
     };
     !others.is_empty()

@@ -26,6 +26,7 @@ const DELETED_EPOCH: u16 = 7;
 const PINNED_LEADERS: u16 = 8;
 const BUSY_NODES: u16 = 9;
 const HISTORY_LENGTHS: u16 = 10;
+const STRICT_ZONES: u16 = 11;
 
 /// The encoded sections of a catalog, by number.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -56,6 +57,12 @@ impl CatalogSections {
         sections.insert(
             HISTORY_LENGTHS,
             &catalog.lineages.column(|record| record.settings.history_ms),
+        );
+        sections.insert(
+            STRICT_ZONES,
+            &catalog
+                .lineages
+                .column(|record| record.settings.strict_zones),
         );
         sections
     }
@@ -89,6 +96,11 @@ impl CatalogSections {
                     .lineages
                     .set_column(record::decode_body(bytes)?, |record| {
                         &mut record.settings.history_ms
+                    }),
+                STRICT_ZONES => catalog
+                    .lineages
+                    .set_column(record::decode_body(bytes)?, |record| {
+                        &mut record.settings.strict_zones
                     }),
                 unknown => {
                     return Err(RecordError::body(format!(

@@ -35,15 +35,17 @@ impl From<KeyspaceChange> for ChangeLayout {
             read_leases,
             pops,
             history_ms,
+            strict_zones,
         } = settings;
-        if let Some(history_ms) = history_ms {
-            return Self::Wan(Box::new(WireWanChange::KeyspaceWithHistory {
+        if history_ms.is_some() || strict_zones.is_some() {
+            return Self::Wan(Box::new(WireWanChange::KeyspaceWithLimits {
                 name,
                 leases: read_leases,
                 pops,
                 combined_with: action,
                 conflicts,
                 history_ms,
+                strict_zones,
             }));
         }
         let needs_wan_layout = read_leases.is_some() || pops.is_some();
@@ -97,7 +99,7 @@ impl From<ConflictPolicyRequest> for KeyspaceChange {
     }
 }
 
-/// The layout of a [`WanChange`], and of a change that sets read leases, a pop policy or the length of the history.
+/// The layout of a [`WanChange`], and of a change that sets read leases, or any later setting.
 #[derive(Serialize, Deserialize)]
 #[serde(rename = "WanChange")]
 pub(crate) enum WireWanChange {
@@ -116,13 +118,14 @@ pub(crate) enum WireWanChange {
         zones: [String; 2],
         bits_per_s: Option<u64>,
     },
-    KeyspaceWithHistory {
+    KeyspaceWithLimits {
         name: String,
         leases: Option<ReadLeases>,
         pops: Option<PopPolicy>,
         combined_with: Option<KeyspaceAction>,
         conflicts: Option<ConflictPolicy>,
-        history_ms: u64,
+        history_ms: Option<u64>,
+        strict_zones: Option<bool>,
     },
 }
 
@@ -133,9 +136,13 @@ impl WireWanChange {
         on_keyspace: impl FnOnce(KeyspaceChange) -> T,
         on_wan: impl FnOnce(WanChange) -> T,
     ) -> T {
-        let history_ms = match self {
-            Self::KeyspaceWithHistory { history_ms, .. } => Some(history_ms),
-            Self::Keyspace { .. } | Self::Region { .. } | Self::BandwidthCap { .. } => None,
+        let (history_ms, strict_zones) = match self {
+            Self::KeyspaceWithLimits {
+                history_ms,
+                strict_zones,
+                ..
+            } => (history_ms, strict_zones),
+            Self::Keyspace { .. } | Self::Region { .. } | Self::BandwidthCap { .. } => (None, None),
         };
         match self {
             Self::Keyspace {
@@ -145,7 +152,7 @@ impl WireWanChange {
                 combined_with,
                 conflicts,
             }
-            | Self::KeyspaceWithHistory {
+            | Self::KeyspaceWithLimits {
                 name,
                 leases,
                 pops,
@@ -160,6 +167,7 @@ impl WireWanChange {
                     read_leases: leases,
                     pops,
                     history_ms,
+                    strict_zones,
                 },
             }),
             Self::Region { zones, region } => on_wan(WanChange::Region { zones, region }),

@@ -141,6 +141,9 @@ impl TransactionAction {
                         context_bytes(context)
                     }
                     WriteIntent::IfValue(value) => value.len(),
+                    WriteIntent::IfWithin(bounds) => {
+                        crate::api::write::SumBounds::encoded_bytes(bounds)
+                    }
                     WriteIntent::Blind | WriteIntent::Overwrite | WriteIntent::IfAbsent => 0,
                 };
                 key.len() + content.size_bytes() + intent

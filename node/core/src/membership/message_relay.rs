@@ -211,6 +211,12 @@ impl Membership {
         let Some(via) = self.relay_for(node, to) else {
             return (to, message);
         };
+        let zone = zone_of(&node.catalog, via)
+            .filter(|zone| *zone != node.zone() && Some(*zone) != zone_of(&node.catalog, to));
+        if zone.is_some_and(|zone| self.strict_responses.excludes(node, zone, to, &message)) {
+            return (to, message);
+        }
+
         let relayed = match message {
             PeerMessage::Admission(_)
             | PeerMessage::Relayed(RelayedMessage {

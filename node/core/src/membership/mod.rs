@@ -41,6 +41,7 @@ mod retained_replicas;
 mod rollback_detection;
 mod store_id;
 mod store_validity;
+mod strict_zones;
 pub(crate) mod upgrade;
 pub(crate) mod zone_fencing;
 mod zone_retirement;
@@ -82,6 +83,7 @@ pub(crate) struct Membership {
     /// Relay routes to nodes that are not in this node's catalog yet: for each, the node that
     /// relayed its last message.
     unknown_node_relays: RelayRoutes,
+    pub(crate) strict_responses: strict_zones::StrictResponses,
     /// The time at which this core first saw each sealing round in progress (the stage of a
     /// keyspace alter that blocks writes), by keyspace and round.
     sealing_since: BTreeMap<(KeyspaceId, u64), Now>,

@@ -50,6 +50,22 @@ impl<'r> MirrorGenerationReader<'r> {
         }
     }
 
+    /// Converts a range of version keys to the shard that it starts in, and the range of the mirror's keys.
+    fn mirror_range(
+        from: &[u8],
+        to: &[u8],
+    ) -> Result<(ShardPrefix, Vec<u8>, Vec<u8>), StorageError> {
+        let place = decode_shard_prefix(from).map_err(to_corruption)?;
+        let same_shard =
+            is_version_key(to) && decode_shard_prefix(to).is_ok_and(|end| end == place);
+        let end = if same_shard {
+            Self::mirror_key_for(to)?
+        } else {
+            MirrorVersionKey::all(place).1
+        };
+        Ok((place, Self::mirror_key_for(from)?, end))
+    }
+
     fn mirror_key_for(stored: &[u8]) -> Result<Vec<u8>, StorageError> {
         let place = decode_shard_prefix(stored).map_err(to_corruption)?;
         let user_key = VersionKey::user_key(stored).map_err(to_corruption)?;
@@ -93,20 +109,11 @@ impl Read for MirrorGenerationReader<'_> {
         if !is_version_key(from) || from >= to {
             return Ok(());
         }
-        let place = decode_shard_prefix(from).map_err(to_corruption)?;
-        let same_shard =
-            is_version_key(to) && decode_shard_prefix(to).is_ok_and(|end| end == place);
-        let end = if same_shard {
-            Self::mirror_key_for(to)?
-        } else {
-            MirrorVersionKey::all(place).1
-        };
+        let (place, first, end) = Self::mirror_range(from, to)?;
         let mut last: Option<Vec<u8>> = None;
         let mut outcome = Ok(());
-        self.read.scan_partial(
-            &Self::mirror_key_for(from)?,
-            &end,
-            &mut |stored, record, is_damaged| {
+        self.read
+            .scan_partial(&first, &end, &mut |stored, record, is_damaged| {
                 let (user_key, generation) = match MirrorVersionKey::decode(stored) {
                     Ok(decoded) => decoded,
                     Err(error) => {
@@ -126,15 +133,14 @@ impl Read for MirrorGenerationReader<'_> {
                 let flow = visit(&VersionKey::encode(place, &user_key), record);
                 last = Some(user_key);
                 flow
-            },
-        )?;
+            })?;
         outcome
     }
 
     fn scan_back(
         &self,
         from: &[u8],
-        _to: &[u8],
+        to: &[u8],
         visit: &mut ScanCallback<'_>,
     ) -> Result<(), StorageError> {
         if from.first() == Some(&RecordKind::ShardMeta.number()) {
@@ -144,10 +150,36 @@ impl Read for MirrorGenerationReader<'_> {
             return Ok(());
         }
 
-        // No query that a mirror supports scans its keys backwards.
-        Err(StorageError::Corruption {
-            detail: "mirrors do not support reverse scans".to_owned(),
-        })
+        if !is_version_key(from) || from >= to {
+            return Ok(());
+        }
+
+        // A key's versions arrive oldest first, so the visible one is known only at the next key.
+        let (place, first, end) = Self::mirror_range(from, to)?;
+        let mut newest: Option<(Vec<u8>, Vec<u8>)> = None;
+        let mut outcome = Ok(());
+        self.read.scan_back(&first, &end, &mut |stored, record| {
+            let (user_key, generation) = match MirrorVersionKey::decode(stored) {
+                Ok(decoded) => decoded,
+                Err(error) => {
+                    outcome = Err(to_corruption(error));
+                    return ControlFlow::Break(());
+                }
+            };
+            if let Some((key, record)) = newest.take_if(|(key, _)| *key != user_key) {
+                visit(&VersionKey::encode(place, &key), &record)?;
+            }
+            if generation <= self.generation {
+                newest = Some((user_key, record.to_vec()));
+            }
+            ControlFlow::Continue(())
+        })?;
+
+        outcome?;
+        if let Some((key, record)) = newest {
+            let _flow = visit(&VersionKey::encode(place, &key), &record);
+        }
+        Ok(())
     }
 }
 
@@ -192,6 +224,8 @@ pub(crate) const fn is_supported_by_mirror(query: &Query) -> bool {
         | Query::Range { .. }
         | Query::Validate { .. }
         | Query::Leases { .. }
+        | Query::LeasePage { .. }
+        | Query::Reserving { .. }
         | Query::Invalidation(_)
         | Query::Changes(_)
         | Query::RecoveredWrites { .. } => false,

@@ -1,5 +1,7 @@
 //! Merges the scan pages of a keyspace's shards into one sorted page.
 
+use std::cmp::Ordering;
+
 use bytes::Bytes;
 use meridian_causal::SiblingSet;
 
@@ -19,24 +21,74 @@ pub fn merge_pages(
     pages: Vec<ShardPage>,
     limit: usize,
 ) -> (Vec<(Bytes, SiblingSet)>, Option<Bytes>) {
+    merge_in_order(pages, limit, ScanOrder::Ascending)
+}
+
+/// The order of a scan's keys.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ScanOrder {
+    /// The next page starts at a later key.
+    Ascending,
+    /// The next page ends before an earlier key.
+    Descending,
+}
+
+impl ScanOrder {
+    /// Returns `Less` if a scan returns `one` before `other`.
+    pub fn compare(self, one: &[u8], other: &[u8]) -> Ordering {
+        match self {
+            Self::Ascending => one.cmp(other),
+            Self::Descending => other.cmp(one),
+        }
+    }
+
+    /// Returns the bound of the page that follows `key`: its inclusive start, or if descending, its exclusive end.
+    pub fn bound_after(self, key: &Bytes) -> Bytes {
+        match self {
+            Self::Ascending => successor(key).into(),
+            Self::Descending => key.clone(),
+        }
+    }
+
+    /// Returns the bound of the page that begins with `key`.
+    pub fn bound_at(self, key: &Bytes) -> Bytes {
+        match self {
+            Self::Ascending => key.clone(),
+            Self::Descending => successor(key).into(),
+        }
+    }
+}
+
+/// Like [`merge_pages`], in either order.
+pub fn merge_in_order(
+    pages: Vec<ShardPage>,
+    limit: usize,
+    order: ScanOrder,
+) -> (Vec<(Bytes, SiblingSet)>, Option<Bytes>) {
     let unfinished_ends = pages
         .iter()
         .filter(|(_, more)| *more)
         .filter_map(|(keys, _)| keys.last());
-    let horizon = unfinished_ends.map(|(key, _)| key.clone()).min();
+    let horizon = unfinished_ends
+        .map(|(key, _)| key.clone())
+        .min_by(|a, b| order.compare(a, b));
     let mut keys: Vec<_> = pages.into_iter().flat_map(|(keys, _)| keys).collect();
-    keys.sort_by(|(a, _), (b, _)| a.cmp(b));
+    keys.sort_by(|(a, _), (b, _)| order.compare(a, b));
     // The same directory can appear in the pages of several shards.
     keys.dedup_by(|(a, _), (b, _)| a == b);
-    let known =
-        keys.partition_point(|(key, _)| horizon.as_ref().is_none_or(|horizon| key <= horizon));
+
+    let known = keys.partition_point(|(key, _)| {
+        horizon
+            .as_ref()
+            .is_none_or(|horizon| order.compare(key, horizon).is_le())
+    });
     let page_len = known.min(limit.max(1));
     let more = horizon.is_some() || keys.len() > page_len;
     keys.truncate(page_len);
     let next = keys
         .last()
         .filter(|_| more)
-        .map(|(last, _)| Bytes::from(successor(last)));
+        .map(|(last, _)| order.bound_after(last));
     (keys, next)
 }
 

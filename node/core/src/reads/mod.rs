@@ -64,10 +64,9 @@ pub(crate) fn serve_at(
         expire_at_ms: expired_by_ms,
         ..LogicalKeyReader::as_logged(read, place(shard))
     };
+    let reader_of = |key: &[u8]| reader(sharding.shard_of(key));
     match query {
-        Query::Get { key } => reader(sharding.shard_of(key))
-            .load(key)
-            .map(ReadResult::Key),
+        Query::Get { key } => reader_of(key).load(key).map(ReadResult::Key),
         Query::Scan {
             shard,
             from,
@@ -87,18 +86,19 @@ pub(crate) fn serve_at(
         }
         Query::Digest { shard } => digest::serve_whole(read, place(*shard)),
         Query::DigestPage { shard, from } => digest::serve_page(read, place(*shard), from),
-        Query::StampedGet { key } => read_key(reader(sharding.shard_of(key)), key, None, true),
+        Query::StampedGet { key } => read_key(reader_of(key), key, None, true),
         Query::Fields {
             key,
             selection,
             is_stamped,
-        } => read_key(
-            reader(sharding.shard_of(key)),
-            key,
-            Some(selection),
-            *is_stamped,
-        ),
-        Query::Metadata { key } => metadata::read(reader(sharding.shard_of(key)), key),
+        } => read_key(reader_of(key), key, Some(selection), *is_stamped),
+        Query::Reserving {
+            key, is_stamped, ..
+        } => read_key(reader_of(key), key, None, *is_stamped),
+        Query::LeasePage { shard, from } => {
+            leases::read_page(read, place(*shard), from).map(ReadResult::LeasePage)
+        }
+        Query::Metadata { key } => metadata::read(reader_of(key), key),
         Query::Range {
             shard,
             from,

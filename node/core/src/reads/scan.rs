@@ -103,7 +103,7 @@ impl ScanPageBuilder {
 impl ShardScan<'_> {
     pub(super) fn read_page(&self, reader: LogicalKeyReader<'_>) -> Result<ReadResult, Error> {
         match self.filter {
-            ScanFilter::Live => self.scan_live(reader),
+            ScanFilter::Live | ScanFilter::LiveDescending => self.scan_live(reader),
             ScanFilter::Conflicts => self.scan_conflicts(reader),
             ScanFilter::Directories { prefix_len: within } => self.scan_dirs(reader, within),
         }
@@ -134,7 +134,12 @@ impl ShardScan<'_> {
 
     fn scan_live(&self, reader: LogicalKeyReader<'_>) -> Result<ReadResult, Error> {
         let mut page = ScanPageBuilder::default();
-        reader.scan((self.from, self.to), &mut |stored, record| {
+        let scan = if self.filter == ScanFilter::LiveDescending {
+            LogicalKeyReader::scan_back
+        } else {
+            LogicalKeyReader::scan
+        };
+        scan(reader, (self.from, self.to), &mut |stored, record| {
             let set = reader.load_scanned(stored, record, self.selection())?;
             page.read_bytes += stored.len() + record.len();
             if !set.has_live() || self.is_hidden(VersionKey::user_key(stored)?) {

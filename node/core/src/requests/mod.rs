@@ -9,6 +9,7 @@ mod control;
 mod damaged_reads;
 mod internal;
 mod put_fast_path;
+pub(crate) mod reservations;
 pub(crate) mod respond;
 mod route;
 pub(crate) mod size_quota;

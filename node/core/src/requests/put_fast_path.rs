@@ -32,7 +32,7 @@ impl Core {
         // can encounter damaged data.
         let is_plain = matches!(write.content, Content::Value(_))
             && !needs_value(&write.intent, &write.content);
-        if !is_plain || node.has_mirror_of(write.keyspace) {
+        if !is_plain || !self.reservations.is_empty() || node.has_mirror_of(write.keyspace) {
             return Some(write.into());
         }
         let id = node.group_for_key(write.keyspace, &write.key).ok();

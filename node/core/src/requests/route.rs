@@ -8,13 +8,13 @@ use crate::api::request::{
     DriverRequest, GroupStatus, LocalRequest, Query, Read, ReadLevel, Request, Response,
     ShardRequest, WriteKind,
 };
-use crate::api::request_origin::Requester;
+use crate::api::request_origin::{RequestOrigin, Requester};
 use crate::api::transaction_log::LogQuery;
 use crate::consensus::access_preconditions::AccessKind;
 use crate::consensus::{Group, Proposer, RequestPath};
 use crate::core::Core;
 use crate::error::Error;
-use crate::ids::GroupId;
+use crate::ids::{GroupId, NodeId, RequestId};
 use crate::node_context::NodeContext;
 use crate::replica::Replica;
 use crate::requests::{validate_write, zone_acks};
@@ -57,6 +57,27 @@ impl Core {
             group,
         };
         self.dispatch(routed, request);
+    }
+
+    /// Handles the request `id` that the node `from` has forwarded, unless the link has delivered it before.
+    pub(crate) fn handle_forwarded(
+        &mut self,
+        from: NodeId,
+        id: RequestId,
+        deadline_ms: u64,
+        request: Request,
+    ) {
+        if !self.tracker.is_first_delivery(from, id) {
+            return;
+        }
+
+        let strict = &mut self.members.strict_responses;
+        strict.record_request(&self.node, from, &request, deadline_ms);
+        let requester = Requester {
+            origin: RequestOrigin::Peer(from, id),
+            deadline_ns: self.node.now.after_ms(deadline_ms),
+        };
+        self.handle_request(requester, request.into());
     }
 
     /// Serves a request that is addressed to this node or, unless `forward_to_home` is set, to one
@@ -242,6 +263,40 @@ impl Core {
     /// Executes a request at the leader of its group, after the throttling of writes during
     /// replication lag (backpressure) has admitted it.
     pub(crate) fn dispatch_at_leader(&mut self, routed: RoutedRequest, request: Request) {
+        let admitted = self
+            .reservations
+            .admit(&self.node, &mut self.tracker, (routed, request));
+        if let Some((routed, request)) = admitted {
+            self.execute_at_leader(routed, request);
+        }
+    }
+
+    /// Executes the requests that no longer wait for a reserved key.
+    pub(crate) fn advance_reservations(&mut self) {
+        if self.reservations.is_empty() {
+            return;
+        }
+
+        let ready = self.reservations.advance(
+            &self.node,
+            &mut self.tracker,
+            &self.groups,
+            &|keyspace, op_id| self.coordinations.has_op_id(keyspace, op_id),
+        );
+        for (routed, request) in ready {
+            if self
+                .groups
+                .group(routed.group)
+                .is_some_and(Group::is_leader)
+            {
+                self.execute_at_leader(routed, request);
+            } else {
+                self.dispatch(routed, request);
+            }
+        }
+    }
+
+    fn execute_at_leader(&mut self, routed: RoutedRequest, request: Request) {
         let id = routed.group;
         if let Err(error) = self.check_needed_values(id, &request) {
             return self.tracker.respond(routed.origin, Err(error));

@@ -177,7 +177,7 @@ fn fits_in_place(stored: &SiblingSet, content: &Content, intent: &WriteIntent) -
             context.covers(sibling.dot)
         }
         WriteIntent::Overwrite => true,
-        WriteIntent::Blind => stored.siblings().len() == 1,
+        WriteIntent::Blind | WriteIntent::IfWithin(_) => stored.siblings().len() == 1,
         WriteIntent::IfAbsent | WriteIntent::IfValue(_) => false,
     };
     let live = stored.siblings().iter().filter(|sibling| sibling.is_live());

@@ -40,6 +40,31 @@ pub fn load(
         .transpose()
 }
 
+/// Returns up to `SCAN_KEYS_MAX` leases with their names, starting at the name `from`.
+pub(crate) fn read_page(
+    read: &dyn Read,
+    prefix: ShardPrefix,
+    from: &[u8],
+) -> Result<Vec<(Bytes, LeaseRecord)>, Error> {
+    let mut page = Vec::new();
+    read.scan(
+        &LeaseKey::encode(prefix, from),
+        &LeaseKey::all(prefix).1,
+        &mut |store_key, record| {
+            let name = LeaseKey::name(store_key).map(Bytes::copy_from_slice);
+            page.push(
+                name.and_then(|name| Ok((name, LeaseKey::decode_record(store_key, record)?.1))),
+            );
+            if page.len() < crate::limits::SCAN_KEYS_MAX {
+                ControlFlow::Continue(())
+            } else {
+                ControlFlow::Break(())
+            }
+        },
+    )?;
+    page.into_iter().collect()
+}
+
 /// Returns whether `lease` is still active, that is, whether the stored lease with its name has the
 /// same fencing token.
 pub fn is_active(read: &dyn Read, prefix: ShardPrefix, lease: &LeaseRef) -> Result<bool, Error> {

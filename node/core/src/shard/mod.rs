@@ -52,6 +52,7 @@ mod op_id_index;
 mod sibling_limits;
 mod staged_pages;
 mod stored_results;
+mod sum_bounds;
 mod write;
 pub(crate) mod write_size;
 

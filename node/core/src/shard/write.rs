@@ -125,6 +125,9 @@ impl Applier<'_, '_, '_> {
         intent: &WriteIntent,
         content: &Content,
     ) -> Result<Result<CausalContext, WriteRejection>, Error> {
+        if let WriteIntent::IfWithin(bounds) = intent {
+            return self.plan_bounded_write(key, state, bounds, content);
+        }
         if needs_value(intent, content) {
             self.require_values(state)?;
         }
@@ -248,7 +251,7 @@ impl Applier<'_, '_, '_> {
             {
                 ReplaceMode::All
             }
-            WriteIntent::Blind => ReplaceMode::Newest,
+            WriteIntent::Blind | WriteIntent::IfWithin(_) => ReplaceMode::Newest,
             WriteIntent::Overwrite | WriteIntent::IfAbsent | WriteIntent::IfValue(_) => {
                 ReplaceMode::All
             }
@@ -397,6 +400,8 @@ pub(super) fn condition_holds(
 ) -> bool {
     match intent {
         WriteIntent::Blind | WriteIntent::Context(_) | WriteIntent::Overwrite => true,
+        // `plan_write` checks the bounds.
+        WriteIntent::IfWithin(_) => true,
         WriteIntent::IfAbsent => !set.has_live(),
         // The key is empty, so the client may have read a version that has since been deleted and
         // dropped. A non-empty context passes only if it covers all dropped writes.

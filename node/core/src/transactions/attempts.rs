@@ -46,6 +46,11 @@ impl CoordinatedAttempts {
         self.open.contains_key(&id)
     }
 
+    /// Returns whether an attempt with this op id is open.
+    pub(crate) fn has_op_id(&self, keyspace: KeyspaceId, op_id: meridian_causal::OpId) -> bool {
+        self.by_op_id.contains_key(&(keyspace, op_id.id))
+    }
+
     /// Checks that the index by op id lists exactly the open attempts.
     #[cfg(any(test, feature = "injected-bugs"))]
     pub(crate) fn audit(&self) -> Result<(), String> {

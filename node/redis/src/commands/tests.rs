@@ -420,9 +420,11 @@ fn commit_actions(lines: &[&str], may_put_then_add: bool) -> Vec<String> {
                 .collect();
             format!("{changes:?}")
         }
-        Action::Get(_) | Action::Delete(_) | Action::Expire(_) | Action::ChangeMembers(_) => {
-            "other".to_owned()
-        }
+        Action::Get(_)
+        | Action::Delete(_)
+        | Action::Expire(_)
+        | Action::ChangeMembers(_)
+        | Action::BoundedWrite(_) => "other".to_owned(),
     };
     actions
         .filter_map(|action| action.action.map(describe))

@@ -70,6 +70,7 @@ impl RedisSession {
         let mut requests = calls.usage.slow_log.select(SlowLogRequest {
             query,
             user: viewer.only_user.clone(),
+            ..Default::default()
         });
         for request in &mut requests {
             viewer.redact(&request.keyspace, &mut request.key);

@@ -95,6 +95,7 @@ audit_targets! {
     MaxSizeRequest: request => format!("{} {} bytes", request.keyspace, request.max_bytes);
     LeadersRequest: request => format!("{} {}", request.keyspace, request.layout);
     HistoryRequest: request => format!("{} {} ms", request.keyspace, request.history_ms);
+    StrictZonesRequest: request => format!("{} {}", request.keyspace, request.is_strict);
     RateLimitRequest: request => format!("user {} {} per second", request.user, request.per_second);
     FaultBlockRequest: request => format_zone_pair(&request.from, &request.to);
     FaultHealRequest: request => format_zone_pair(&request.from, &request.to);
@@ -160,10 +161,11 @@ const fn audited_method<T: AuditTarget>(
     }
 }
 
-const AUDITED_METHODS: [AuditedMethod; 42] = [
+const AUDITED_METHODS: [AuditedMethod; 43] = [
     audited_method::<pb::MaxSizeRequest>(USAGE, "SetMaxSize"),
     audited_method::<pb::LeadersRequest>(USAGE, "SetLeaders"),
     audited_method::<pb::HistoryRequest>(USAGE, "SetHistory"),
+    audited_method::<pb::StrictZonesRequest>(USAGE, "SetStrictZones"),
     audited_method::<pb::RateLimitRequest>(USAGE, "SetRateLimit"),
     admin_method::<pb::KeyspaceCreateRequest>("KeyspaceCreate"),
     admin_method::<pb::KeyspaceAlterRequest>("KeyspaceAlter"),

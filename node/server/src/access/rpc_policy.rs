@@ -54,6 +54,9 @@ const REPORT_METHODS: [&str; 3] = ["Sizes", "Top", "SlowLog"];
 
 const WHOAMI: &str = "Whoami";
 
+/// The method of the `Usage` service that reads a keyspace, and is authorized like a scan.
+const LEASES: &str = "Leases";
+
 /// The kind of certificate that an RPC method requires from a caller who is not a registered user,
 /// and is therefore authorized by its certificate alone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -113,7 +116,7 @@ impl RequiredCert {
         match split_path(path) {
             (HEALTH, _) => Self::Nothing,
             (PEER, _) => Self::Node,
-            (KV | READERS, _) | (USERS, WHOAMI) => Self::User,
+            (KV | READERS, _) | (USERS, WHOAMI) | (USAGE, LEASES) => Self::User,
             (USAGE, method) if REPORT_METHODS.contains(&method) => Self::User,
             (ADMIN, method) if CLIENT_METHODS.contains(&method) => Self::User,
             (service, _) if service.starts_with(REFLECTION) => Self::User,
@@ -145,7 +148,7 @@ impl RequiredAccess {
         match split_path(path) {
             (USERS, WHOAMI) => Self::Identity,
             (PEER, _) => Self::Node,
-            (KV | READERS, _) => Self::AnyPermission,
+            (KV | READERS, _) | (USAGE, LEASES) => Self::AnyPermission,
             (USAGE, method) if REPORT_METHODS.contains(&method) => Self::AnyPermission,
             (ADMIN | BACKUPS, method)
                 if CLIENT_METHODS.contains(&method) || KEYSPACE_METHODS.contains(&method) =>

@@ -69,6 +69,14 @@ impl ApiError {
             Error::QuotaExceeded {
                 bytes, max_bytes, ..
             } => result.with("found", bytes).with("limit", max_bytes),
+            Error::OutOfBounds {
+                key, field, value, ..
+            } => {
+                let result = result.with("value", value).with("key", key.escape_ascii());
+                field.into_iter().fold(result, |result, field| {
+                    result.with("field", field.escape_ascii())
+                })
+            }
             Error::NotLeader { leader: None }
             | Error::SessionLost
             | Error::NoQuorum
@@ -125,6 +133,7 @@ pub(super) const fn grpc_code(error: &Error) -> Code {
         | Error::Conflict { .. }
         | Error::LeaseHeld
         | Error::LeasesForgotten { .. }
+        | Error::OutOfBounds { .. }
         | Error::LeaseLost => Code::Aborted,
         Error::TooManySiblings { .. }
         | Error::SiblingsTooLarge { .. }

@@ -25,6 +25,7 @@ pub(crate) fn settings_from_wire(
         read_leases: leases_from_wire(&policy.read_leases)?,
         pops: pops_from_wire(catalog, &policy.pops)?,
         history_ms: None,
+        strict_zones: None,
     })
 }
 

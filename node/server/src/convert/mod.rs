@@ -13,6 +13,7 @@
 //! * `keyspace_policy`: the replication policies of keyspaces.
 
 pub(crate) mod backups;
+mod bounds;
 pub(crate) mod clocks;
 pub mod cluster_file;
 pub(crate) mod feed_revisions;

@@ -89,6 +89,40 @@ impl RequestScope<'_> {
         Ok(prepared)
     }
 
+    /// Validates and authorizes a read with a reservation, which delays the writes of others.
+    pub(crate) fn prepare_reserving_get(
+        &self,
+        reserving: kv::ReservingGet,
+    ) -> Result<PreparedRequest, ApiError> {
+        let kv::ReservingGet {
+            key,
+            stamped,
+            op_id,
+            release,
+            session,
+        } = reserving;
+        let op_id = op_id.ok_or_else(|| ApiError::missing("op_id"))?;
+        let op_id = self.resolve_op_id(Some(op_id), || 0)?;
+        let mut prepared = self.prepare_get(kv::Get {
+            key: key.clone(),
+            level: Some(kv::ReadLevel::default()),
+            session,
+            stamped,
+            ..kv::Get::default()
+        })?;
+        self.authorize_key(Permission::Write, &key)?;
+
+        if let Request::Shard(ShardRequest::Read(read)) = &mut prepared.request {
+            read.query = Query::Reserving {
+                key,
+                is_stamped: stamped,
+                op_id,
+                releases: release,
+            };
+        }
+        Ok(prepared)
+    }
+
     /// Returns the consistency level for a read: the requested level, or else the keyspace's
     /// default. A `stamped` read (one that returns the key's version for a later transaction to
     /// compare) can only be linearizable, so that is its default.

@@ -6,13 +6,26 @@ use std::time::Duration;
 use bytes::Bytes;
 use meridian_causal::SiblingSet;
 use meridian_core::Error;
-use meridian_core::api::request::{ReadResult, Response};
+use meridian_core::api::request::{ReadLevel, ReadResult, Response};
 use meridian_core::api::transaction::ActionResult;
 
 use crate::cluster::ClusterState;
 use crate::cores::{CompletedRequest, ResponseTicket};
-use crate::limits::SAMPLE_KEYS_MAX;
+use crate::limits::{SAMPLE_KEYS_MAX, SLOW_REQUEST_ROUND_TRIPS};
 use crate::usage::{Load, NodeUsage, RequestKind, Sample, TimedRequest, log_if_slow, reported_key};
+
+/// Returns the time for which a read at `level` waits for other zones while replication is normal.
+fn replication_wait(cluster: &ClusterState, level: ReadLevel) -> Duration {
+    match level {
+        ReadLevel::Session | ReadLevel::Bounded { .. } | ReadLevel::Zones { .. } => {
+            cluster.round_trips.longest() * SLOW_REQUEST_ROUND_TRIPS
+        }
+        ReadLevel::Linearizable
+        | ReadLevel::Eventual
+        | ReadLevel::View { .. }
+        | ReadLevel::Mirror { .. } => Duration::ZERO,
+    }
+}
 
 /// Records a request for data that has taken `duration`.
 pub(crate) fn record_completed(
@@ -50,6 +63,7 @@ pub(crate) fn record_completed(
         let end = ticket.started + duration;
         command.add(ticket.started, end, ticket.timer.finish(end));
     } else if duration >= usage.slow_log.threshold
+        && duration >= usage.slow_log.threshold + replication_wait(cluster, ticket.level)
         && let Some(keyspace) = cluster.catalog().keyspaces.get(&ticket.keyspace)
     {
         let request = TimedRequest {
@@ -141,6 +155,7 @@ fn measure_read(
         ReadResult::Digest(_)
         | ReadResult::DigestPage(..)
         | ReadResult::Leases(_)
+        | ReadResult::LeasePage(_)
         | ReadResult::RecoveredWrites { .. }
         | ReadResult::BackupDelta(_)
         | ReadResult::Count(_)

@@ -411,19 +411,26 @@ impl Peer for PeerService {
     }
 
     async fn top(&self, request: Request<TopRequest>) -> Result<Response<TopResponse>, Status> {
-        Ok(Response::new(top::of_node(
-            &self.calls.cluster,
-            &self.calls.usage,
-            request.into_inner(),
-        )))
+        let (cluster, request) = (&self.calls.cluster, request.into_inner());
+        let (catalog, zone) = (cluster.catalog(), request.zone);
+        let mut report = top::of_node(cluster, &self.calls.usage, request);
+        for row in &mut report.keys {
+            crate::usage::redact_for_zone(&catalog, zone, &row.keyspace, &mut row.key);
+        }
+        Ok(Response::new(report))
     }
 
     async fn slow_log(
         &self,
         request: Request<SlowLogRequest>,
     ) -> Result<Response<SlowLogResponse>, Status> {
+        let (catalog, zone) = (self.calls.cluster.catalog(), request.get_ref().zone);
+        let mut requests = self.calls.usage.slow_log.select(request.into_inner());
+        for entry in &mut requests {
+            crate::usage::redact_for_zone(&catalog, zone, &entry.keyspace, &mut entry.key);
+        }
         Ok(Response::new(SlowLogResponse {
-            requests: self.calls.usage.slow_log.select(request.into_inner()),
+            requests,
             missing_nodes: Vec::new(),
         }))
     }

@@ -5,6 +5,7 @@
 
 use meridian_core::Error;
 use meridian_core::catalog::{Catalog, Keyspace};
+use meridian_core::ids::ShardId;
 
 use crate::api_error::ApiError;
 use crate::convert::request_scope::RequestScope;
@@ -17,13 +18,15 @@ pub(super) fn find_scope<'a>(
     catalog: &'a Catalog,
     name: &str,
 ) -> Result<RequestScope<'a>, ApiError> {
-    RequestScope::find(
-        catalog,
-        name,
-        calls.cluster.local.zone,
-        calls.cluster.clock.times(),
-    )
-    .map_err(|error| lookup_error(calls, name, error))
+    let zone = calls.cluster.local.zone;
+    let scope = RequestScope::find(catalog, name, zone, calls.cluster.clock.times());
+    let scope = scope.map_err(|error| lookup_error(calls, name, error))?;
+
+    if catalog.excludes_zone(scope.keyspace, zone) {
+        let message = catalog.not_served_message(scope.keyspace.id, ShardId(0), zone);
+        return Err(ApiError::from_core(Error::InvalidArgument { message }));
+    }
+    Ok(scope)
 }
 
 /// Returns the keyspace that an admin request names.

@@ -36,7 +36,7 @@ pub(crate) use request_kind::RequestKind;
 pub use sampler::{Load, Sample};
 pub use source::RequestSource;
 pub use timed_request::{TimedRequest, log_if_slow};
-pub use viewer::{Viewer, reported_key};
+pub use viewer::{Viewer, redact_for_zone, reported_key};
 
 /// The usage records of one node.
 #[derive(Debug)]

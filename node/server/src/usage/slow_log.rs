@@ -113,7 +113,10 @@ mod tests {
             limit: u32::MAX,
             ..Default::default()
         });
-        let all = log.select(SlowLogRequest { query, user: None });
+        let all = log.select(SlowLogRequest {
+            query,
+            ..Default::default()
+        });
         assert_eq!((all.len(), all[0].id), (SLOW_REQUESTS_MAX, 3000));
         assert_eq!(all.last().unwrap().keyspace, "orders");
     }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use meridian_causal::ZoneId;
 use meridian_core::catalog::Catalog;
 use meridian_core::catalog::users::Permission;
 use meridian_proto::admin::v1::ReportedKey;
@@ -16,6 +17,20 @@ pub fn reported_key(key: &[u8]) -> ReportedKey {
     ReportedKey {
         name: Bytes::copy_from_slice(name),
         truncated: name.len() < key.len(),
+    }
+}
+
+/// Erases the name of `key` if it must not reach the zone with the id `zone`, or if its keyspace is unknown.
+pub fn redact_for_zone(
+    catalog: &Catalog,
+    zone: u32,
+    keyspace: &str,
+    key: &mut Option<ReportedKey>,
+) {
+    let zone = ZoneId(u16::try_from(zone).unwrap_or(u16::MAX));
+    let keyspace = catalog.keyspace_named(keyspace);
+    if key.is_some() && keyspace.is_none_or(|keyspace| catalog.excludes_zone(keyspace, zone)) {
+        *key = Some(ReportedKey::default());
     }
 }
 

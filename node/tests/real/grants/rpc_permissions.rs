@@ -157,7 +157,25 @@ fn lease_calls() -> Vec<RpcCase> {
         keyspace: orders(),
         name: key(),
     };
+    let list = |prefix: &'static str| {
+        let request = pb::LeasesRequest {
+            keyspace: orders(),
+            prefix: prefix.into(),
+            from: Bytes::new(),
+        };
+        request.encode_to_vec()
+    };
     vec![
+        (
+            "/admin.v1.Usage/Leases",
+            list("eu/"),
+            RequiredPermission::Read,
+        ),
+        (
+            "/admin.v1.Usage/Leases",
+            list(""),
+            RequiredPermission::ReadAll,
+        ),
         (
             "/kv.v1.Kv/LeaseAcquire",
             acquire.encode_to_vec(),
@@ -352,7 +370,7 @@ const EMPTY_CALLS: [(&str, &str, RequiredPermission); 15] = [
     ),
     (
         "admin.v1.Usage",
-        "SetMaxSize SetLeaders SetHistory SetRateLimit RateLimits",
+        "SetMaxSize SetLeaders SetHistory SetStrictZones SetRateLimit RateLimits",
         RequiredPermission::Admin,
     ),
     ("admin.v1.Users", "Whoami", RequiredPermission::Identity),

@@ -218,6 +218,26 @@ pub enum Query {
         /// The cursor from the previous page, or nothing for the first.
         from: Bytes,
     },
+    /// Like [`Query::Get`] or [`Query::StampedGet`], but waits for its turn to write the key (see
+    /// `requests::reservations`).
+    Reserving {
+        /// The key.
+        key: Bytes,
+        /// Whether to return the key's stamp.
+        is_stamped: bool,
+        /// The op id of the write that will follow. Older ids get their turn first.
+        op_id: meridian_causal::OpId,
+        /// Whether the read instead gives up its turn, because no write will follow.
+        releases: bool,
+    },
+    /// Lists the leases of one shard in the order of their names. Returns
+    /// [`ReadResult::LeasePage`](super::ReadResult::LeasePage).
+    LeasePage {
+        /// The shard.
+        shard: ShardId,
+        /// The first name.
+        from: Bytes,
+    },
 }
 
 impl Query {
@@ -229,6 +249,12 @@ impl Query {
                 filter: ScanFilter::Directories { .. },
                 ..
             } => FeatureLevel::KEY_COUNTS,
+            Self::Reserving { .. }
+            | Self::LeasePage { .. }
+            | Self::Scan {
+                filter: ScanFilter::LiveDescending,
+                ..
+            } => FeatureLevel::MULTI_SITE,
             Self::BackupDelta(_) => FeatureLevel::BACKUPS,
             Self::Invalidation(_) => FeatureLevel::CACHES,
             Self::Changes(query) => query.request.required_level(),
@@ -253,6 +279,7 @@ impl Query {
             | Self::StampedGet { .. }
             | Self::Metadata { .. }
             | Self::Changes(_)
+            | Self::Reserving { .. }
             | Self::Leases { .. } => true,
             Self::Fields { selection, .. } => selection.is_point_read(),
             Self::Validate { compare, .. } => {
@@ -266,6 +293,7 @@ impl Query {
             | Self::Range { .. }
             | Self::BackupDelta(_)
             | Self::Invalidation(_)
+            | Self::LeasePage { .. }
             | Self::RecoveredWrites { .. } => false,
         }
     }
@@ -289,6 +317,7 @@ impl Query {
             Self::Get { key }
             | Self::StampedGet { key }
             | Self::Metadata { key }
+            | Self::Reserving { key, .. }
             | Self::Fields { key, .. } => shard_of(key),
             Self::Scan { shard, .. }
             | Self::Digest { shard }
@@ -297,6 +326,7 @@ impl Query {
             | Self::Range { shard, .. }
             | Self::Validate { shard, .. }
             | Self::Leases { shard, .. }
+            | Self::LeasePage { shard, .. }
             | Self::RecoveredWrites { shard, .. } => *shard,
             Self::BackupDelta(query) => query.shard,
             Self::Invalidation(query) => query.shard,
@@ -319,4 +349,6 @@ pub enum ScanFilter {
         /// The length in bytes of the prefix of the directory that is listed.
         prefix_len: usize,
     },
+    /// Keys with a live version, from the end of the range backwards.
+    LiveDescending,
 }

@@ -84,6 +84,8 @@ pub enum ReadResult {
     Changes(WatchResult),
     /// The digest of a part of a shard, and the cursor of the next part if there is one.
     DigestPage(ShardDigest, Option<Bytes>),
+    /// The result of [`Query::LeasePage`](super::Query::LeasePage). More may follow if it has `SCAN_KEYS_MAX` leases.
+    LeasePage(Vec<(Bytes, LeaseRecord)>),
 }
 
 impl ReadResult {
@@ -133,6 +135,7 @@ impl ReadResult {
             | Self::Validated(_)
             | Self::Annotated(_)
             | Self::Leases(_)
+            | Self::LeasePage(_)
             | Self::BackupDelta(_)
             | Self::RecoveredWrites { .. } => self,
         }

@@ -10,6 +10,7 @@ use crate::api::mirror::MirrorRequest;
 use crate::api::put_then_add::has_put_then_add;
 use crate::api::transaction::{Transaction, TransactionAction, TransactionComparison};
 use crate::api::transaction_log::LogQuery;
+use crate::api::write::WriteIntent;
 use crate::catalog::feature_level::FeatureLevel;
 use crate::ids::{KeyspaceId, ShardId};
 use crate::limits::{SMALL_UPDATE_FIELDS_MAX, SMALL_WRITE_OPERATIONS_MAX};
@@ -105,13 +106,15 @@ impl ShardRequest {
 
     pub(super) fn required_level(&self) -> FeatureLevel {
         match self {
-            Self::Write(write, _) => content_level(&write.content),
+            Self::Write(write, _) => write_level(&write.content, &write.intent),
             Self::Read(Read {
                 query: Query::Validate { compare, .. },
                 ..
             }) => comparisons_level(compare),
             Self::Read(read) => read.query.required_level(),
-            Self::Transact(_, 2..) => FeatureLevel::TRANSACTION_LEVELS,
+            Self::Transact(transaction, 2..) => {
+                transaction_level(transaction).max(FeatureLevel::TRANSACTION_LEVELS)
+            }
             Self::Transact(transaction, _) => transaction_level(transaction),
             Self::Backup(request) => request.required_level(),
             Self::WriteCheck { .. } => FeatureLevel::WRITE_CHECKS,
@@ -122,6 +125,14 @@ impl ShardRequest {
             | Self::LeaseEnd { .. }
             | Self::Mirrors { .. } => FeatureLevel::FIRST,
         }
+    }
+}
+
+fn write_level(content: &Content, intent: &WriteIntent) -> FeatureLevel {
+    if matches!(intent, WriteIntent::IfWithin(_)) {
+        FeatureLevel::MULTI_SITE
+    } else {
+        content_level(content)
     }
 }
 
@@ -151,8 +162,11 @@ fn transaction_level(transaction: &Transaction) -> FeatureLevel {
             level = level.max(FeatureLevel::PUT_THEN_ADD);
         }
         for action in branch {
-            if let TransactionAction::Write { content, .. } = action {
-                level = level.max(content_level(content));
+            if let TransactionAction::Write {
+                content, intent, ..
+            } = action
+            {
+                level = level.max(write_level(content, intent));
             }
         }
     }

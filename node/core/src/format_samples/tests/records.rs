@@ -180,6 +180,13 @@ fn catalog_sections(records: &mut Records) {
             .set_column(generate(0), |record| &mut record.pinned_leaders);
     });
     records.catalog_section(9, |catalog| catalog.busy_nodes = generate(0));
+    records.catalog_section(11, |catalog| {
+        catalog
+            .lineages
+            .set_column([(KeyspaceId(3), true)].into(), |record| {
+                &mut record.settings.strict_zones
+            });
+    });
     records.catalog_section(10, |catalog| {
         catalog
             .lineages

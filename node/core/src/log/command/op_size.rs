@@ -127,6 +127,7 @@ impl WriteOp {
                 context_bytes(context)
             }
             WriteIntent::IfValue(value) => value.len(),
+            WriteIntent::IfWithin(bounds) => crate::api::write::SumBounds::encoded_bytes(bounds),
             WriteIntent::Blind | WriteIntent::Overwrite | WriteIntent::IfAbsent => 0,
         };
         self.key.len() + content_bytes(&self.content) + context

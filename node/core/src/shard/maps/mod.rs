@@ -46,7 +46,12 @@ impl Applier<'_, '_, '_> {
     }
 
     /// Loads a field of the key with the record `parent`, without the versions that a clear hides.
-    fn load_field(&self, key: &[u8], parent: &LoadedKey, name: &[u8]) -> Result<SiblingSet, Error> {
+    pub(in crate::shard) fn load_field(
+        &self,
+        key: &[u8],
+        parent: &LoadedKey,
+        name: &[u8],
+    ) -> Result<SiblingSet, Error> {
         let set = self.load_subkey(key, SubkeyKind::Field(name))?;
         Ok(match &parent.collection {
             Some(collection) => collection.visible(set),

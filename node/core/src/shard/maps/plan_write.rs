@@ -141,6 +141,7 @@ impl Applier<'_, '_, '_> {
             | WriteIntent::Overwrite
             | WriteIntent::IfAbsent
             | WriteIntent::IfContext(_)
+            | WriteIntent::IfWithin(_)
             | WriteIntent::IfValue(_) => logical.read_context(),
         };
         if content.fields().is_some() {

@@ -235,6 +235,35 @@ impl<'r> LogicalKeyReader<'r> {
         }
         Ok(())
     }
+
+    /// Like [`Self::scan`], in descending order.
+    pub fn scan_back(
+        self,
+        (from, to): (&[u8], Option<&[u8]>),
+        visit: &mut RecordVisitor<'_>,
+    ) -> Result<(), Error> {
+        let above = (from.max(SUBKEY_RANGE_END), to);
+        let below = (
+            from,
+            Some(to.map_or(SUBKEY_PREFIX, |to| to.min(SUBKEY_PREFIX))),
+        );
+
+        let mut should_continue = true;
+        for (from, to) in [above, below] {
+            if should_continue && to.is_none_or(|to| from < to) {
+                versions::scan_back(
+                    self.read,
+                    self.prefix,
+                    (from, to),
+                    &mut |store_key, record| {
+                        visit(store_key, record)
+                            .inspect(|flow| should_continue = flow.is_continue())
+                    },
+                )?;
+            }
+        }
+        Ok(())
+    }
 }
 
 /// Reduces the complete map in `whole` to the selected fields. Returns `None` if there is no map,

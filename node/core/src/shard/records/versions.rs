@@ -129,6 +129,24 @@ pub fn scan(
     outcome
 }
 
+/// Like [`scan`], in descending order.
+pub(super) fn scan_back(
+    read: &dyn Read,
+    prefix: ShardPrefix,
+    (from, to): (&[u8], Option<&[u8]>),
+    visit: &mut RecordVisitor<'_>,
+) -> Result<(), Error> {
+    let (first, end) = VersionKey::range(prefix, from, to);
+    let mut outcome = Ok(());
+    read.scan_back(&first, &end, &mut |store_key, record| {
+        visit(store_key, record).unwrap_or_else(|error| {
+            outcome = Err(error);
+            ControlFlow::Break(())
+        })
+    })?;
+    outcome
+}
+
 /// The contribution of one sibling set to the shard's conflict, tombstone and expiry indexes, and
 /// to its counts of keys, conflicts and tombstones.
 #[derive(Debug, Default, PartialEq, Eq)]

@@ -53,6 +53,7 @@ pub(super) fn reads_key(query: &Query, key: &Bytes) -> bool {
         Query::Get { key: read }
         | Query::StampedGet { key: read }
         | Query::Fields { key: read, .. }
+        | Query::Reserving { key: read, .. }
         | Query::Metadata { key: read } => read == key,
         Query::Scan { from, to, .. } | Query::Range { from, to, .. } => within(from, to.as_deref()),
         Query::Digest { .. } | Query::DigestPage { .. } | Query::Count { .. } => true,
@@ -61,6 +62,7 @@ pub(super) fn reads_key(query: &Query, key: &Bytes) -> bool {
             BackupSelection::KeepAlive | BackupSelection::RequireEarlierRead
         ),
         Query::Leases { .. }
+        | Query::LeasePage { .. }
         | Query::RecoveredWrites { .. }
         | Query::Invalidation(_)
         | Query::Changes(_) => false,
@@ -87,6 +89,7 @@ pub(crate) fn blocking_transactions(locks: &ShardLocks, query: &Query) -> BTreeS
         Query::Get { key }
         | Query::StampedGet { key }
         | Query::Metadata { key }
+        | Query::Reserving { key, .. }
         | Query::Fields { key, .. } => locks.writer_of(key).into_iter().collect(),
         Query::Scan { from, to, .. } | Query::Range { from, to, .. } => {
             locks.writers_in(from, to.as_deref())
@@ -96,6 +99,7 @@ pub(crate) fn blocking_transactions(locks: &ShardLocks, query: &Query) -> BTreeS
         | Query::Count { .. }
         | Query::BackupDelta(_) => locks.writers_in(&[], None),
         Query::Leases { .. }
+        | Query::LeasePage { .. }
         | Query::RecoveredWrites { .. }
         | Query::Invalidation(_)
         | Query::Changes(_) => BTreeSet::new(),
@@ -128,7 +132,9 @@ fn is_multi_key(query: &Query) -> bool {
         Query::Get { .. }
         | Query::StampedGet { .. }
         | Query::Metadata { .. }
+        | Query::Reserving { .. }
         | Query::Leases { .. }
+        | Query::LeasePage { .. }
         | Query::RecoveredWrites { .. } => false,
     }
 }

@@ -12,10 +12,13 @@ const latency = (kind) => (zone) => [{ name: "p50", colour: `--${kind}`, values:
     { name: "p99", colour: `--${kind}`, values: zone[kind].p99_ms, faint: true }];
 const mebibytes = (field) => (zone) => [{ name: "", colour: "--tone-2", values: zone[field].map((bytes) => bytes && bytes / 2 ** 20) }];
 
+// After the six tones of the style sheet, the golden angle keeps further hues apart.
+const tone = (index) => `--tone-${index}, hsl(${Math.round(index * 137.5) % 360} 70% 50%)`;
+
 // A name has one colour in all zones.
 const byName = (field, before = "") => (zone, run) => {
     const names = [...new Set(run.zones.flatMap((each) => Object.keys(each[field])))].sort();
-    return Object.entries(zone[field]).map(([name, values]) => ({ name: before + name, colour: `--tone-${names.indexOf(name) % 6}`, values }));
+    return Object.entries(zone[field]).map(([name, values]) => ({ name: before + name, colour: tone(names.indexOf(name)), values }));
 };
 
 // The height of one zone's plot, in pixels.

@@ -40,6 +40,7 @@ pub(crate) fn keyspace_to_wire(catalog: &Catalog, keyspace: &Keyspace) -> pb::Ke
         mode: keyspace.policy.mode.name().to_owned(),
         shards: u32::from(keyspace.shards),
         hash_tags: catalog.sharding(keyspace).has_hash_tags,
+        strict_zones: catalog.has_strict_zones(keyspace),
         token_epoch: keyspace.token_epoch(),
         recovered: catalog.is_recovered(keyspace.id),
         policy: Some(with_conflicts(

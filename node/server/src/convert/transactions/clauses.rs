@@ -138,6 +138,18 @@ impl RequestScope<'_> {
                     expires_at_ms,
                 })
             }
+            Some(Wire::BoundedWrite(bounded)) => {
+                let (write, bounds) = self.split_bounds(bounded)?;
+                let action = Some(match write {
+                    kv::bounded_write::Write::Add(add) => Wire::Add(add),
+                    kv::bounded_write::Write::ChangeFields(change) => Wire::ChangeFields(change),
+                });
+                let mut action = self.action_from_wire(kv::Action { action })?;
+                if let TransactionAction::Write { intent, .. } = &mut action {
+                    *intent = bounds;
+                }
+                Ok(action)
+            }
             None => Err(ApiError::missing("action")),
         }
     }
@@ -231,6 +243,7 @@ fn action_size(action: &kv::Action) -> usize {
         Some(Wire::Expire(expire)) => expire.key.len(),
         Some(Wire::ChangeFields(change)) => prost::Message::encoded_len(change),
         Some(Wire::ChangeMembers(change)) => prost::Message::encoded_len(change),
+        Some(Wire::BoundedWrite(bounded)) => prost::Message::encoded_len(bounded),
         Some(Wire::Put(put)) => sum([&put.key, &put.value, &put.context, &put.expected]),
         Some(Wire::Delete(delete)) => sum([
             &delete.key,

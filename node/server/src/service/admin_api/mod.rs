@@ -10,6 +10,7 @@ mod catalog_change;
 mod console_status;
 mod fault_injection;
 mod keyspace_unlock;
+mod leases;
 mod mirrors;
 mod node_failures;
 mod nodes;
@@ -275,7 +276,7 @@ impl AdminService {
             } else {
                 String::new()
             },
-            zones: zones_to_wire(&catalog),
+            zones: zones_to_wire(&catalog, &cluster.round_trips.last_known()),
             nodes: catalog
                 .nodes
                 .iter()
@@ -313,7 +314,10 @@ impl AdminService {
     }
 }
 
-fn zones_to_wire(catalog: &Catalog) -> Vec<pb::Zone> {
+fn zones_to_wire(
+    catalog: &Catalog,
+    round_trips: &[(ZoneId, std::time::Duration)],
+) -> Vec<pb::Zone> {
     let states = &catalog.zone_states;
     let name = |zone: &ZoneId| catalog.zones.get(zone).cloned().unwrap_or_default();
     let retiring = |retired: &ZoneId| {
@@ -328,6 +332,10 @@ fn zones_to_wire(catalog: &Catalog) -> Vec<pb::Zone> {
         name: name.clone(),
         witness: states.witnesses.contains(zone),
         retiring: retiring(zone),
+        round_trip_ms: round_trips
+            .iter()
+            .find(|(to, _)| to == zone)
+            .map(|(_, time)| u32::try_from(time.as_millis()).unwrap_or(u32::MAX)),
         lost: catalog.recovery.lost_zones.contains(zone),
         region: catalog.wan.regions.get(zone).cloned().unwrap_or_default(),
         bandwidth_caps: zone_settings::caps_to_wire(catalog, *zone),

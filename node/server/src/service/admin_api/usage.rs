@@ -61,6 +61,31 @@ impl AdminService {
         missing.map(|(_, record)| record.name.clone()).collect()
     }
 
+    async fn change_settings(
+        &self,
+        name: String,
+        settings: KeyspaceSettings,
+        ctx: AdminCtx,
+    ) -> Result<Response<pb::LimitResponse>, Status> {
+        let request = KeyspaceChange {
+            name: name.clone(),
+            action: None,
+            settings,
+        }
+        .into();
+        let sent = catalog_change::send(&self.calls, &request, Resend::UntilDecided, ctx).await;
+        sent.map_err(|failed| to_status(failed.into_error()))?;
+
+        let applied = self.await_catalog(ctx.1, |catalog| {
+            let current = catalog
+                .keyspace_named(&name)
+                .map(|found| catalog.settings(found));
+            current.is_some_and(|current| current.changed_by(settings) == current)
+        });
+        applied.await.map_err(to_status)?;
+        Ok(Response::new(pb::LimitResponse {}))
+    }
+
     async fn set_quota(
         &self,
         change: QuotaChange,
@@ -140,6 +165,7 @@ impl Usage for AdminService {
         let request = &peer::TopRequest {
             query: Some(query),
             user: viewer.only_user.clone(),
+            zone: self.calls.cluster.local.zone.0.into(),
         };
         let rpc = |mut node: PeerRpcClient| async move { node.top(request.clone()).await };
         let mut reports = self
@@ -175,6 +201,7 @@ impl Usage for AdminService {
         let request = &peer::SlowLogRequest {
             query: Some(query),
             user: viewer.only_user.clone(),
+            zone: self.calls.cluster.local.zone.0.into(),
         };
         let rpc = |mut node: PeerRpcClient| async move { node.slow_log(request.clone()).await };
         let reports = self
@@ -248,24 +275,55 @@ impl Usage for AdminService {
             history_ms,
         } = request.into_inner();
 
-        let change = KeyspaceChange {
-            name: name.clone(),
-            action: None,
-            settings: KeyspaceSettings {
-                history_ms: Some(history_ms),
+        let history_ms = Some(history_ms);
+        self.change_settings(
+            name,
+            KeyspaceSettings {
+                history_ms,
                 ..KeyspaceSettings::default()
             },
-        };
-        let request = change.into();
-        let sent = catalog_change::send(&self.calls, &request, Resend::UntilDecided, ctx).await;
-        sent.map_err(|failed| to_status(failed.into_error()))?;
+            ctx,
+        )
+        .await
+    }
 
-        let applied = self.await_catalog(ctx.1, |catalog| {
-            let found = catalog.keyspace_named(&name);
-            found.is_some_and(|found| catalog.settings(found).history_ms.unwrap_or(0) == history_ms)
-        });
-        applied.await.map_err(to_status)?;
-        Ok(Response::new(pb::LimitResponse {}))
+    async fn set_strict_zones(
+        &self,
+        request: Request<pb::StrictZonesRequest>,
+    ) -> Result<Response<pb::LimitResponse>, Status> {
+        let ctx = authorize_operator(&request)?;
+        let pb::StrictZonesRequest {
+            keyspace,
+            is_strict,
+        } = request.into_inner();
+
+        let strict_zones = Some(is_strict);
+        self.change_settings(
+            keyspace,
+            KeyspaceSettings {
+                strict_zones,
+                ..KeyspaceSettings::default()
+            },
+            ctx,
+        )
+        .await
+    }
+
+    async fn leases(
+        &self,
+        request: Request<pb::LeasesRequest>,
+    ) -> Result<Response<pb::LeasesResponse>, Status> {
+        let principal = request.extensions().get::<Principal>();
+        let permissions = principal
+            .ok_or_else(|| to_status(ApiError::login_failed()))?
+            .permissions();
+        let page = super::leases::list(
+            &self.calls,
+            &permissions,
+            request.get_ref(),
+            self.report_timeout(),
+        );
+        page.await.map(Response::new).map_err(to_status)
     }
 
     async fn set_rate_limit(

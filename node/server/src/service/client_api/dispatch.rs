@@ -63,6 +63,10 @@ pub enum ShardOp {
     Delete(kv::Delete),
     /// Increments a counter.
     Add(kv::Add),
+    /// Increments a counter or fields, within bounds.
+    BoundedWrite(kv::BoundedWrite),
+    /// Reads a contended key when it is the caller's turn.
+    ReservingGet(kv::ReservingGet),
     /// Changes a key's TTL.
     Expire(kv::Expire),
     /// Updates the fields of a map.
@@ -81,10 +85,10 @@ pub enum ShardOp {
 impl ShardOp {
     const fn kind(&self) -> RequestKind {
         match self {
-            Self::Get(_) | Self::Metadata(_) => RequestKind::Get,
+            Self::Get(_) | Self::Metadata(_) | Self::ReservingGet(_) => RequestKind::Get,
             Self::Put(_) | Self::Unknown => RequestKind::Put,
             Self::Delete(_) => RequestKind::Delete,
-            Self::Add(_) => RequestKind::Add,
+            Self::Add(_) | Self::BoundedWrite(_) => RequestKind::Add,
             Self::Expire(_) => RequestKind::Expire,
             Self::ChangeFields(_) | Self::ChangeMembers(_) => RequestKind::Fields,
             Self::Transact(_) => RequestKind::Transact,
@@ -97,8 +101,10 @@ impl ShardOp {
         let is_increment = |field: &kv::FieldChange| {
             matches!(field.change, Some(kv::field_change::Change::Add(_)))
         };
-        matches!(self, Self::Add(_) | Self::ChangeMembers(_))
-            || matches!(self, Self::ChangeFields(change) if change.fields.iter().any(is_increment))
+        matches!(
+            self,
+            Self::Add(_) | Self::BoundedWrite(_) | Self::ChangeMembers(_)
+        ) || matches!(self, Self::ChangeFields(change) if change.fields.iter().any(is_increment))
     }
 }
 
@@ -145,6 +151,8 @@ impl KvService {
             ShardOp::Put(put) => scope.prepare_put(put, fresh_op_id),
             ShardOp::Delete(delete) => scope.prepare_delete(delete, fresh_op_id),
             ShardOp::Add(add) => scope.prepare_add(add, fresh_op_id),
+            ShardOp::BoundedWrite(write) => scope.prepare_bounded_write(write, fresh_op_id),
+            ShardOp::ReservingGet(get) => scope.prepare_reserving_get(get),
             ShardOp::Expire(expire) => scope.prepare_expire(expire, fresh_op_id),
             ShardOp::ChangeFields(change) => scope.prepare_change_fields(change, fresh_op_id),
             ShardOp::ChangeMembers(change) => scope.prepare_change_members(change, fresh_op_id),

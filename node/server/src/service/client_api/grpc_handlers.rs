@@ -6,6 +6,7 @@ use std::time::Instant;
 
 use az::SaturatingAs;
 use meridian_core::error::EffectStatus;
+use meridian_core::reads::merge_scan_pages::ScanOrder;
 use meridian_proto::kv::v1 as kv;
 use meridian_proto::kv::v1::kv_server::Kv;
 use meridian_proto::trace::ACCEPTS_TRACEPARENT_KEY;
@@ -373,6 +374,7 @@ impl Kv for KvService {
         let kv::ScanRequest { keyspace, scan } = request.into_inner();
         self.admit().map_err(|error| error.to_status())?;
         let options = PageOptions {
+            order: ScanOrder::Ascending,
             dir_len: None,
             mode: ResponseMode::Unary,
             forward: false,

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use futures::Stream;
+use meridian_core::reads::merge_scan_pages::ScanOrder;
 use meridian_proto::kv::v1 as kv;
 use meridian_proto::trace::{TRACEPARENT_SEPARATOR, trace_id};
 use parking_lot::Mutex;
@@ -262,9 +263,15 @@ impl KvService {
             Some(Operation::ChangeFields(change)) => ShardOp::ChangeFields(change),
             Some(Operation::ChangeMembers(change)) => ShardOp::ChangeMembers(change),
             Some(Operation::Scan(scan)) => {
-                self.spawn_scan(scope, scan, &slot, state);
+                self.spawn_scan(scope, scan, ScanOrder::Ascending, &slot, state);
                 return Ok(None);
             }
+            Some(Operation::DescendingScan(scan)) => {
+                self.spawn_scan(scope, scan, ScanOrder::Descending, &slot, state);
+                return Ok(None);
+            }
+            Some(Operation::BoundedWrite(write)) => ShardOp::BoundedWrite(write),
+            Some(Operation::ReservingGet(get)) => ShardOp::ReservingGet(get),
             Some(Operation::Transact(transact)) => ShardOp::Transact(transact),
             Some(Operation::Validate(validate)) => {
                 let mut parts = scope.split_validation(validate)?;
@@ -288,12 +295,14 @@ impl KvService {
         &self,
         scope: &RequestScope<'_>,
         scan: kv::Scan,
+        order: ScanOrder,
         slot: &ReplyDestination<'_>,
         state: &Arc<OperateState>,
     ) {
         let (service, state, name) = (self.clone(), Arc::clone(state), scope.keyspace.name.clone());
         let (id, timeout) = (slot.id, slot.timeout);
         let options = PageOptions {
+            order,
             dir_len: None,
             mode: ResponseMode::Stream,
             forward: slot.forward,

@@ -5,6 +5,7 @@
 
 use az::SaturatingAs;
 use bytes::Bytes;
+use meridian_core::reads::merge_scan_pages::ScanOrder;
 use meridian_proto::kv::v1 as kv;
 
 use crate::api_error::ApiError;
@@ -41,6 +42,14 @@ impl ScanFingerprint {
         let kind = level.map_or(-1, |level| read_level_to_wire(level).kind);
         hasher.update(&kind.to_be_bytes());
         Self(hasher)
+    }
+
+    /// Makes the tokens of the two orders differ.
+    pub(in crate::service) fn in_order(mut self, order: ScanOrder) -> Self {
+        if order == ScanOrder::Descending {
+            self.0.update(b"descending");
+        }
+        self
     }
 
     fn mac(&self, position: &[u8]) -> [u8; MAC_BYTES] {

@@ -11,6 +11,7 @@ use meridian_core::catalog::{Keyspace, Mode};
 use meridian_core::error::Error;
 use meridian_core::ids::{KeyspaceId, ShardId};
 use meridian_core::limits::RESPONSE_MARGIN_MS;
+use meridian_core::reads::merge_scan_pages::ScanOrder;
 use meridian_proto::kv::v1 as kv;
 
 use super::dispatch::ResponseMode;
@@ -26,7 +27,7 @@ use crate::usage::RequestKind;
 
 impl ShardOp {
     /// Returns the operation's key, or `None` if it does not operate on a single key.
-    pub const fn key(&self) -> Option<&Bytes> {
+    pub fn key(&self) -> Option<&Bytes> {
         match self {
             Self::Get(kv::Get { key, .. })
             | Self::Metadata(kv::Get { key, .. })
@@ -35,14 +36,19 @@ impl ShardOp {
             | Self::Add(kv::Add { key, .. })
             | Self::ChangeFields(kv::ChangeFields { key, .. })
             | Self::ChangeMembers(kv::ChangeMembers { key, .. })
+            | Self::ReservingGet(kv::ReservingGet { key, .. })
             | Self::Expire(kv::Expire { key, .. }) => Some(key),
+            Self::BoundedWrite(bounded) => bounded.key(),
             Self::Transact(_) | Self::Validate(_) | Self::Unknown => None,
         }
     }
 
     /// Returns whether the operation may change data.
     pub const fn is_write(&self) -> bool {
-        !matches!(self, Self::Get(_) | Self::Metadata(_) | Self::Validate(_))
+        !matches!(
+            self,
+            Self::Get(_) | Self::Metadata(_) | Self::ReservingGet(_) | Self::Validate(_)
+        )
     }
 
     /// Returns the number of fields or members that the operation names, or else 1.
@@ -60,6 +66,8 @@ impl ShardOp {
             | Self::Expire(_)
             | Self::Transact(_)
             | Self::Validate(_)
+            | Self::BoundedWrite(_)
+            | Self::ReservingGet(_)
             | Self::Unknown => 1,
         }
     }
@@ -76,7 +84,15 @@ impl ShardOp {
             Self::ChangeFields(change) => change.op_id = op_id,
             Self::ChangeMembers(change) => change.op_id = op_id,
             Self::Transact(transact) => transact.op_id = op_id,
-            Self::Get(_) | Self::Metadata(_) | Self::Validate(_) | Self::Unknown => {}
+            Self::BoundedWrite(bounded) => bounded
+                .op_id_mut()
+                .into_iter()
+                .for_each(|own| own.clone_from(&op_id)),
+            Self::Get(_)
+            | Self::Metadata(_)
+            | Self::ReservingGet(_)
+            | Self::Validate(_)
+            | Self::Unknown => {}
         }
         op
     }
@@ -122,7 +138,9 @@ impl ShardOp {
             Self::Expire(expire) => expire.level = level,
             Self::ChangeFields(change) => change.level = level,
             Self::ChangeMembers(change) => change.level = level,
+            Self::BoundedWrite(bounded) => bounded.set_level(level),
             Self::Get(_)
+            | Self::ReservingGet(_)
             | Self::Metadata(_)
             | Self::Transact(_)
             | Self::Validate(_)
@@ -249,6 +267,7 @@ impl KvService {
     ) -> Result<kv::ScanResponse, ApiError> {
         self.admit()?;
         let options = PageOptions {
+            order: ScanOrder::Ascending,
             dir_len,
             mode: ResponseMode::Unary,
             forward: false,

@@ -16,6 +16,7 @@ use meridian_core::api::transaction::ViewHandle;
 use meridian_core::catalog::users::Permission;
 use meridian_core::ids::ShardId;
 use meridian_core::limits::{RANGE_KEYS_MAX, SCAN_KEYS_MAX};
+use meridian_core::reads::merge_scan_pages::ScanOrder;
 use meridian_proto::kv::v1 as kv;
 
 use super::dispatch::ResponseMode;
@@ -34,6 +35,7 @@ use crate::usage::RequestKind;
 #[derive(Clone, Copy, Debug)]
 pub(in crate::service) struct PageOptions {
     pub(in crate::service) mode: ResponseMode,
+    pub(in crate::service) order: ScanOrder,
     /// Whether the scan may be forwarded to the home zone if this zone has only a mirror of the
     /// keyspace.
     pub(in crate::service) forward: bool,
@@ -47,6 +49,9 @@ pub(in crate::service) struct PageOptions {
 /// A validated and authorized scan.
 #[derive(Debug)]
 struct ScanPlan {
+    /// The position in the page token, until `start_at_position` has made it a bound of the range.
+    position: Option<Bytes>,
+    order: ScanOrder,
     from: Bytes,
     to: Option<Bytes>,
     limit: usize,
@@ -125,24 +130,24 @@ struct MergedPage {
 }
 
 impl ScanPlan {
-    fn new(scope: &RequestScope<'_>, scan: &kv::Scan) -> Result<Self, ApiError> {
-        let fingerprint = ScanFingerprint::new(scope, scan);
+    fn new(scope: &RequestScope<'_>, scan: &kv::Scan, order: ScanOrder) -> Result<Self, ApiError> {
+        let filter = filter_of(scan, order)?;
+        let fingerprint = ScanFingerprint::new(scope, scan).in_order(order);
         let start = scan.from.clone().max(scan.prefix.clone());
         let to = range_end(&scan.prefix, &scan.to);
         let range = ProtectedResource::Range(scope.keyspace, (&start, to.as_deref()));
         let authorized = scope.permissions.authorize(Permission::Read, range)?;
-        let from = if scan.page_token.is_empty() {
-            start
-        } else {
-            fingerprint.open(&scan.page_token)?
-        };
+        let token = Some(&scan.page_token).filter(|token| !token.is_empty());
+        let position = token.map(|token| fingerprint.open(token)).transpose()?;
         let requested = if scan.limit == 0 {
             SCAN_LIMIT_DEFAULT
         } else {
             scan.limit
         };
         Ok(Self {
-            from,
+            position,
+            order,
+            from: start,
             to,
             limit: usize::try_from(requested)
                 .unwrap_or(SCAN_KEYS_MAX)
@@ -150,16 +155,21 @@ impl ScanPlan {
             source: ScanSource::new(scope, scan)?,
             session: scan.session.clone(),
             level: scan.level.filter(|_| scan.view.is_empty()),
-            filter: if scan.conflicts_only {
-                ScanFilter::Conflicts
-            } else {
-                ScanFilter::Live
-            },
+            filter,
             keys_only: scan.keys_only,
             lists_large_maps: scan.large_maps,
             fingerprint,
             authorized,
         })
+    }
+
+    /// Narrows the range to the keys that earlier pages have not covered.
+    fn start_at_position(&mut self) {
+        match (self.position.take(), self.order) {
+            (Some(from), ScanOrder::Ascending) => self.from = from,
+            (Some(to), ScanOrder::Descending) => self.to = Some(to),
+            (None, _) => {}
+        }
     }
 
     fn is_empty(&self) -> bool {
@@ -266,25 +276,34 @@ impl ScanPlan {
 
     /// Makes all pages of a scan read the same generation of a mirror: the current one on the first
     /// page, and the one in the page token afterwards.
-    fn pin_generation(
-        &mut self,
-        stamp: MirrorReadInfo,
-        is_first: bool,
-    ) -> Result<MirrorReadInfo, ApiError> {
+    fn pin_generation(&mut self, stamp: MirrorReadInfo) -> Result<MirrorReadInfo, ApiError> {
         let mut pinned = stamp;
-        if !is_first {
-            let (generation, from) = self.from.split_first_chunk::<8>().ok_or_else(|| {
+        if let Some(position) = &mut self.position {
+            let (generation, key) = position.split_first_chunk::<8>().ok_or_else(|| {
                 let message = "invalid page token: this scan reads from a mirror, but the token did not come from \
                     a scan of a mirror; restart the scan without a page token";
                 ApiError::invalid("BAD_PAGE_TOKEN", message)
             })?;
             pinned.generation = u64::from_be_bytes(*generation);
-            self.from = self.from.slice_ref(from);
+            *position = position.slice_ref(key);
         }
         self.source = ScanSource::Level(ReadLevel::Mirror {
             generation: pinned.generation,
         });
         Ok(pinned)
+    }
+}
+
+fn filter_of(scan: &kv::Scan, order: ScanOrder) -> Result<ScanFilter, ApiError> {
+    match order {
+        ScanOrder::Ascending if scan.conflicts_only => Ok(ScanFilter::Conflicts),
+        ScanOrder::Ascending => Ok(ScanFilter::Live),
+        ScanOrder::Descending if scan.conflicts_only || scan.stamped => {
+            let message = "a descending scan cannot set `conflicts_only` or `stamped`; in a transaction, use it to find the first \
+                           key, and then scan from there in ascending order";
+            Err(ApiError::invalid("INVALID_ARGUMENT", message))
+        }
+        ScanOrder::Descending => Ok(ScanFilter::LiveDescending),
     }
 }
 
@@ -336,12 +355,14 @@ mod tests {
     }
 
     fn plan(catalog: &Catalog, scan: &kv::Scan) -> Result<ScanPlan, ApiError> {
-        ScanPlan::new(
-            &RequestScope::find(catalog, "", meridian_causal::ZoneId(1), 0)
-                .unwrap()
-                .with_permissions(Permissions::all()),
+        let scope = RequestScope::find(catalog, "", meridian_causal::ZoneId(1), 0).unwrap();
+        let mut plan = ScanPlan::new(
+            &scope.with_permissions(Permissions::all()),
             scan,
-        )
+            ScanOrder::Ascending,
+        )?;
+        plan.start_at_position();
+        Ok(plan)
     }
 
     #[test]

@@ -12,8 +12,8 @@ use meridian_core::catalog::conflict_policy::ConflictPolicy;
 use meridian_core::error::EffectStatus;
 use meridian_core::ids::ShardId;
 use meridian_core::limits::KEY_SIZE_BYTES_MAX;
-use meridian_core::reads::merge_scan_pages::ShardPage;
-use meridian_core::reads::{merge_pages, skip_listed_directories};
+use meridian_core::reads::merge_scan_pages::{ShardPage, merge_in_order};
+use meridian_core::reads::skip_listed_directories;
 use meridian_proto::kv::v1 as kv;
 use prost::Message as _;
 
@@ -82,7 +82,6 @@ impl KvService {
         &self,
         scope: &RequestScope<'_>,
         plan: &mut ScanPlan,
-        is_first: bool,
         timeout: Duration,
     ) -> Result<Option<MirrorReadInfo>, ApiError> {
         let ScanSource::Level(level @ (ReadLevel::Eventual | ReadLevel::Bounded { .. })) =
@@ -98,7 +97,7 @@ impl KvService {
             .calls
             .generation_for_level(scope.keyspace, level, timeout);
         match current.await.map_err(ApiError::from_core)? {
-            Some(stamp) => plan.pin_generation(stamp, is_first).map(Some),
+            Some(stamp) => plan.pin_generation(stamp).map(Some),
             None => Ok(None),
         }
     }
@@ -115,7 +114,7 @@ impl KvService {
         let PageOptions { mode, forward, .. } = options;
         let catalog = self.calls.cluster.catalog();
         let scope = find_scope(&self.calls, &catalog, keyspace)?.with_permissions(permissions);
-        let mut plan = ScanPlan::new(&scope, &scan)?;
+        let mut plan = ScanPlan::new(&scope, &scan, options.order)?;
         if let Some(dir_len) = options.dir_len {
             plan.filter = ScanFilter::Directories {
                 prefix_len: dir_len,
@@ -125,9 +124,9 @@ impl KvService {
         let mirror = if forward {
             None
         } else {
-            self.pin_to_mirror(&scope, &mut plan, scan.page_token.is_empty(), timeout)
-                .await?
+            self.pin_to_mirror(&scope, &mut plan, timeout).await?
         };
+        plan.start_at_position();
         let merged = if plan.is_empty() {
             MergedPage::default()
         } else {
@@ -204,6 +203,7 @@ impl KvService {
                     &found.pages.values().collect::<Vec<_>>(),
                     limit,
                     plan.limit,
+                    plan.order,
                 );
                 limit = plan.limit;
             }
@@ -217,7 +217,8 @@ impl KvService {
         } = found;
         let stamps: usize = range_stamps.iter().map(prost::Message::encoded_len).sum();
         let budget = PageBudget::new(options.size_limit, PAGE_OVERHEAD_BYTES + stamps);
-        let (mut keys, mut next) = merge_pages(pages.into_values().collect(), plan.limit);
+        let (mut keys, mut next) =
+            merge_in_order(pages.into_values().collect(), plan.limit, plan.order);
         if matches!(plan.filter, ScanFilter::Directories { .. }) {
             skip_listed_directories(&mut keys, &mut next);
         }
@@ -258,9 +259,10 @@ fn encode_entries(
                 continue;
             }
             (ConflictPolicy::Newest { .. }, ScanFilter::Conflicts) => Cow::Borrowed(&set),
-            (ConflictPolicy::Newest { .. }, ScanFilter::Live | ScanFilter::Directories { .. }) => {
-                Cow::Owned(policy.read_by(&set, plan.lww_dedup()).into_owned())
-            }
+            (
+                ConflictPolicy::Newest { .. },
+                ScanFilter::Live | ScanFilter::LiveDescending | ScanFilter::Directories { .. },
+            ) => Cow::Owned(policy.read_by(&set, plan.lww_dedup()).into_owned()),
         };
         let is_dir = set.is_empty();
         if !visible.has_live() && !is_dir {
@@ -269,7 +271,7 @@ fn encode_entries(
         let entry = scope.scan_entry(key, &visible, dedup);
         if !budget.try_add(entry.encoded_len()) {
             // The page is full, so the next page starts at the first key that did not fit.
-            next = Some(entry.key);
+            next = Some(plan.order.bound_at(&entry.key));
             break;
         }
         entries.push(entry);

@@ -1,7 +1,7 @@
 //! Divides the page of a scan among the shards, so that its cost does not grow with their number.
 
 use bytes::Bytes;
-use meridian_core::reads::merge_scan_pages::ShardPage;
+use meridian_core::reads::merge_scan_pages::{ScanOrder, ShardPage};
 
 /// Returns the number of keys to request from each shard: the mean, and three standard deviations.
 pub(super) fn keys_per_shard(limit: usize, shards: u16) -> usize {
@@ -10,21 +10,29 @@ pub(super) fn keys_per_shard(limit: usize, shards: u16) -> usize {
 }
 
 /// Returns the shards that may have more than their `share` of the first `limit` keys, as with hash tags.
-pub(super) fn exhausted_shards(pages: &[&ShardPage], share: usize, limit: usize) -> Vec<u16> {
+pub(super) fn exhausted_shards(
+    pages: &[&ShardPage],
+    share: usize,
+    limit: usize,
+    order: ScanOrder,
+) -> Vec<u16> {
     let mut keys: Vec<&Bytes> = pages
         .iter()
         .flat_map(|(keys, _)| keys)
         .map(|(key, _)| key)
         .collect();
-    let page_end =
-        (keys.len() >= limit).then(|| *keys.select_nth_unstable(limit.saturating_sub(1)).1);
+    let page_end = (keys.len() >= limit).then(|| {
+        *keys
+            .select_nth_unstable_by(limit.saturating_sub(1), |a, b| order.compare(a, b))
+            .1
+    });
 
     let is_exhausted = |(keys, more): &ShardPage| {
         *more
             && keys.len() >= share
-            && keys
-                .last()
-                .is_some_and(|(last, _)| page_end.is_none_or(|end| last < end))
+            && keys.last().is_some_and(|(last, _)| {
+                page_end.is_none_or(|end| order.compare(last, end).is_lt())
+            })
     };
     (0..)
         .zip(pages)
@@ -61,8 +69,11 @@ mod tests {
             &page("de", false),
             &page("0", true),
         ];
-        assert_eq!(exhausted_shards(&pages, 2, 3), [0_u16; 0]);
-        assert_eq!(exhausted_shards(&pages, 2, 6), [0]);
-        assert_eq!(exhausted_shards(&pages, 2, 9), [0, 1]);
+        assert_eq!(
+            exhausted_shards(&pages, 2, 3, ScanOrder::Ascending),
+            [0_u16; 0]
+        );
+        assert_eq!(exhausted_shards(&pages, 2, 6, ScanOrder::Ascending), [0]);
+        assert_eq!(exhausted_shards(&pages, 2, 9, ScanOrder::Ascending), [0, 1]);
     }
 }
