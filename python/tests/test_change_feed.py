@@ -58,7 +58,7 @@ class ChangeFeed(ClusterTest):
     def check_index_follows(self, mode, mode_change, finder):
         source = self.create(f"orders-{mode}", "--mode", mode, "--shards", "2", "--history", "1h")
         target = self.create(f"index-{mode}", "--mode", "sync", "--shards", "1")
-        client = self.connect(zone=EAST)
+        client = self.connect(zone=EAST, forward=True)
         orders, index = client[source], client[target]
         first = self.start_consumer(WEST, source, target, finder)
         self.until(lambda: index.get("revision"))
@@ -68,7 +68,7 @@ class ChangeFeed(ClusterTest):
         stop = threading.Event()
         self.addCleanup(stop.set)
         writers = [
-            threading.Thread(target=self.write_until, args=(stop, self.connect(zone=zone)[source], zone))
+            threading.Thread(target=self.write_until, args=(stop, self.connect(zone=zone, forward=True)[source], zone))
             for zone in NODES
         ]
         for writer in writers:

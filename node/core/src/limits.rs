@@ -826,6 +826,10 @@ pub const INHERITED_PAGE_CHANGES: u64 = 4_096;
 /// The size of each writer's records in such a page. A watcher reads a whole page at a time.
 pub const INHERITED_PAGE_BYTES: usize = 256 << 10;
 
+/// How long a successor waits for its predecessor to log the expiries that were due at the copy. It is bounded because
+/// nothing expires while the clocks disagree, and an alter must still finish.
+pub const INHERITED_EXPIRY_WAIT_MS: u64 = 10_000;
+
 /// The time for which a reservation delays other writes to its key, in addition to `RESERVATION_ROUND_TRIPS`. It must
 /// cover the holder's own work, and is the delay that a dead client causes.
 pub const RESERVATION_MS: u64 = 500;

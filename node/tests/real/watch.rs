@@ -147,7 +147,7 @@ async fn watch_resumed_on_another_node_after_a_kill_sees_each_write_once_and_in_
 }
 
 #[tokio::test]
-async fn events_report_their_origin_zone_and_revisions_are_valid_only_in_their_own_zone() {
+async fn events_report_their_origin_zone_and_another_zone_continues_from_their_revision() {
     let cluster = Cluster::start(&[1, 1], &[]);
     let mut watcher = ResumableWatch::start(&cluster, 0, "k").await;
     cluster.put(0, "k1", "here").await.unwrap();
@@ -161,7 +161,12 @@ async fn events_report_their_origin_zone_and_revisions_are_valid_only_in_their_o
         let dot = event.dot.as_ref().unwrap();
         !event.deleted && dot.zone == event.zone && !event.revision.is_empty()
     }));
-    let rejected = ResumableWatch::open(&cluster, 1, "k", watcher.revision.clone()).await;
+
+    let mut moved = watcher.resume(&cluster, 1).await;
+    cluster.put(0, "k3", "later").await.unwrap();
+    assert_eq!(moved.next_events(1).await.unwrap()[0].key, "k3");
+
+    let rejected = ResumableWatch::open(&cluster, 1, "k", moved.revision.slice(1..)).await;
     let status = rejected.err().unwrap();
     assert_eq!(
         (reason(&status).as_str(), status.code()),

@@ -51,6 +51,8 @@ struct FeedRun {
     /// The zone that may be destroyed in the last stage, and the nodes of the others.
     doomed_zone: usize,
     survivors: Vec<usize>,
+    /// Whether the survivors have compared their keys, to exchange the writes of the destroyed zone.
+    has_compared: bool,
 }
 
 /// Runs a scenario that was drawn for [`ScenarioKind::Feed`](crate::scenario::ScenarioKind). The keyspace starts in `mode`.
@@ -65,6 +67,8 @@ pub fn run(mut scenario: Scenario, mode: Mode, trace: TraceWriter) -> RunResult 
     scenario.bounds.watch_bytes = history_ms.map_or(defaults.watch_bytes, |_| 0);
     scenario.bounds.outbox_bytes_max = defaults.outbox_bytes_max;
     scenario.bounds.catch_up_bytes = 1 << 30;
+    // As in other runs with TTLs: nothing expires unless most clocks agree.
+    scenario.faults.skew_ms_max = scenario.faults.skew_ms_max.min(300);
 
     let mut run = FeedRun::new(&scenario, streams, trace);
     let violation = run
@@ -112,6 +116,7 @@ impl FeedRun {
             ),
             doomed_zone,
             survivors,
+            has_compared: false,
         }
     }
 
@@ -177,6 +182,8 @@ impl FeedRun {
             acknowledged: &self.writers.acknowledged,
             surviving: self.machines.checker.surviving_writes(),
             lost_zone,
+            zones: self.topology.zones.into(),
+            has_compared: self.has_compared,
         };
         self.watchers
             .all
@@ -309,6 +316,7 @@ impl FeedRun {
 
         match self.rng.index(3) {
             0 if policy.mode == Mode::Async => {
+                self.has_compared = true;
                 let name = before.zones.get(&zone).cloned().unwrap_or_default();
                 let retire = NodeRequest::ZoneRetire { name, force: true }.into();
                 self.request_until("the retirement", Some(&retire), |catalog| {
@@ -316,6 +324,7 @@ impl FeedRun {
                 })?;
             }
             1 if policy.mode == Mode::Async => {
+                self.has_compared = true;
                 for node in self.topology.nodes_of(doomed) {
                     if let Some(machine) = self.machines.nodes.get_mut(node) {
                         machine.lose_disk(&before);

@@ -17,6 +17,9 @@ pub(super) struct Facts<'a> {
     /// The writes that a node outside the doomed zone has applied.
     pub(super) surviving: &'a BTreeSet<(Bytes, Dot)>,
     pub(super) lost_zone: Option<usize>,
+    pub(super) zones: usize,
+    /// Whether the other zones have run anti-entropy after its loss, which can leave gaps in their histories.
+    pub(super) has_compared: bool,
 }
 
 /// The index of each event of a watcher, by key, dot and whether it is an expiry.
@@ -71,23 +74,21 @@ impl Facts<'_> {
         Ok(())
     }
 
-    /// Checks that the watcher has every surviving write and its expiry. Only a watcher that has seen a lost write, and a
-    /// zone that was rebuilt, may report a gap.
+    /// Checks that the watcher has every surviving write and its expiry, unless all surviving zones report a gap. One may do
+    /// so only after anti-entropy, or to a watcher that has seen a lost write.
     fn check_completeness(&self, watcher: &Watcher, index: &EventIndex<'_>) -> Result<(), Finding> {
         let has_seen_lost = watcher
             .events
             .iter()
             .any(|event| self.is_lost(&event.key, event.dot));
-        if let Some(zone) = watcher
-            .gaps
-            .iter()
-            .find(|zone| Some(**zone) != self.lost_zone)
-        {
-            return if has_seen_lost {
-                Ok(())
-            } else {
-                Err(("feed-gap", format!("was rejected by zone {zone}")))
-            };
+        let survivors = || (0..self.zones).filter(|zone| Some(*zone) != self.lost_zone);
+        if let Some(zone) = survivors().find(|zone| watcher.gaps.contains(zone)) {
+            if !has_seen_lost && !self.has_compared {
+                return Err(("feed-gap", format!("was rejected by zone {zone}")));
+            }
+            if survivors().all(|zone| watcher.gaps.contains(&zone)) {
+                return Ok(());
+            }
         }
 
         for one in self
@@ -106,13 +107,15 @@ impl Facts<'_> {
     }
 }
 
-/// Indexes the events, and checks that none is repeated. Only an expiry may be, after a change of the group.
+/// Indexes the events, and checks that none is repeated. Only an expiry may be, if another group has logged it.
 fn index_events(watcher: &Watcher) -> Result<EventIndex<'_>, Finding> {
     let mut index = EventIndex::new();
     for (position, event) in watcher.events.iter().enumerate() {
         let earlier = index.insert((&event.key, event.dot, event.is_expiry), position);
         let earlier = earlier.and_then(|earlier| watcher.events.get(earlier));
-        if earlier.is_some_and(|earlier| !event.is_expiry || earlier.moves == event.moves) {
+        if earlier.is_some_and(|earlier| {
+            !event.is_expiry || (earlier.moves == event.moves && !earlier.is_inherited)
+        }) {
             return Err(("feed-repeat", format!("has received {event:?} twice")));
         }
     }

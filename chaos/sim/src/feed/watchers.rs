@@ -37,6 +37,8 @@ pub(super) struct Received {
     pub(super) key: Bytes,
     pub(super) dot: Dot,
     pub(super) is_expiry: bool,
+    /// Whether a predecessor of the serving group has logged it.
+    pub(super) is_inherited: bool,
     /// How often the watcher had changed the group of a shard by then.
     pub(super) moves: u64,
 }
@@ -228,11 +230,20 @@ impl Watcher {
     fn consume(&mut self, group: GroupId, page: FeedPage, taken: Option<usize>) {
         let is_partial = taken.is_some_and(|taken| taken <= page.events.len());
         for (change, cursor) in page.events.into_iter().take(taken.unwrap_or(usize::MAX)) {
+            let before = self
+                .position
+                .as_ref()
+                .and_then(|position| position.cursors.get(&group.shard));
+            let passed = before
+                .filter(|before| before.group == group)
+                .map_or(0, |before| before.inherited);
+            let is_inherited = cursor.inherited > passed;
             self.advance(group, cursor);
             self.events.push(Received {
                 key: change.key,
                 dot: change.dot,
                 is_expiry: change.expired,
+                is_inherited,
                 moves: self.moves,
             });
         }

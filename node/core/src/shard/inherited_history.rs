@@ -11,6 +11,7 @@ use super::applier::Applier;
 use crate::api::feed::InheritedPage;
 use crate::catalog::feature_level::FeatureLevel;
 use crate::error::Error;
+use crate::limits::INHERITED_EXPIRY_WAIT_MS;
 use crate::store::keys::{HistoryHead, HistoryHeadKey, Inheritance, InheritedPageKey};
 use crate::store::meta::ShardMeta;
 
@@ -85,18 +86,28 @@ impl Applier<'_, '_, '_> {
             );
         }
 
-        // The copied keys also reflect the expiries that the predecessor had logged by then.
         let floor = self.meta.without_lost_writes(&self.meta.outbox_floor);
         let has_writes = page
             .through
             .delivered
             .as_ref()
             .is_some_and(|writes| writes.includes(&floor));
-        inherited.is_complete = has_writes && page.through_ms > head.floor_ms;
+        inherited.is_complete = has_writes && self.has_expiries(page, head.floor_ms);
         inherited.through = page.through.clone();
         head.inherited = Some(inherited);
         self.save_history_head(&head);
         Ok(())
+    }
+
+    /// Returns whether the pages up to `page` have the expiries that were due at `floor_ms`. This shard's own history may
+    /// lack them, and the predecessor may log them later than this shard did.
+    fn has_expiries(&self, page: &InheritedPage, floor_ms: u64) -> bool {
+        let settled_ms = floor_ms.saturating_add(INHERITED_EXPIRY_WAIT_MS);
+        if page.through_ms == u64::MAX {
+            page.through.expired_ms >= floor_ms || self.header.hlc.wall_ms() > settled_ms
+        } else {
+            page.through_ms > settled_ms
+        }
     }
 
     fn delete_inherited_pages(&mut self) {
