@@ -23,6 +23,8 @@ PLACEMENT_SECONDS = 30
 LATENCY_SECONDS = 5
 CONTENTION_SECONDS = 10
 CLIENTS_PER_ZONE = 8
+# The number of items. A counter starts at 0, so the bound is the negative of this.
+STOCK = 1_000_000
 
 LIMIT = "local n = tonumber(redis.call('GET', KEYS[1]) or 0) if n < 1e9 then redis.call('SET', KEYS[1], n + 1) end return n"
 MOVE = """local n, m = redis.call('GET', KEYS[1]) or 9, redis.call('GET', KEYS[2]) or 0
@@ -33,6 +35,10 @@ MOVE = """local n, m = redis.call('GET', KEYS[1]) or 9, redis.call('GET', KEYS[2
 class Clients:
     redis: Any
     native: Any
+
+    @property
+    def tagged(self) -> Any:
+        return self.native["tagged"]
 
 
 @dataclass
@@ -53,6 +59,12 @@ def increment_all(clients: Clients, keys: list[str]) -> None:
     clients.native.transact(body)
 
 
+def take_and_order(txn: Any, key: str) -> None:
+    """Takes an item if any is left, and stores the order. The hash tag puts both keys into one shard."""
+    txn.add(f"{{{key}}}/stock", -1, min=-STOCK)
+    txn.put(f"{{{key}}}/order/{next(numbers)}", "1")
+
+
 OPERATIONS: dict[str, Callable[[Clients, str], object]] = {
     "SET": lambda clients, key: clients.redis.set(key, 1),
     "GET": lambda clients, key: clients.redis.get(key),
@@ -62,10 +74,13 @@ OPERATIONS: dict[str, Callable[[Clients, str], object]] = {
     "script on 1 key": lambda clients, key: clients.redis.eval(LIMIT, 1, key),
     "script on 2 keys": lambda clients, key: clients.redis.eval(MOVE, 2, f"from/{key}", f"to/{key}"),
     "update": lambda clients, key: clients.native.update(key, incremented),
+    "add": lambda clients, key: clients.tagged.add(f"{{{key}}}/stock", -1),
+    "stock reservation": lambda clients, key: clients.tagged.transact(lambda txn: take_and_order(txn, key)),
     "transaction on 1 key": lambda clients, key: increment_all(clients, [key]),
     "transaction on 2 keys": lambda clients, key: increment_all(clients, [f"from/{key}", f"to/{key}"]),
 }
 CONTENDED = ["INCR", "MULTI: INCR, EXPIRE", "script on 1 key", "script on 2 keys", "update", "transaction on 1 key"]
+CONTENDED += ["add", "stock reservation"]
 numbers = itertools.count()
 
 
@@ -112,7 +127,9 @@ def main() -> None:
     print(f"per second on one key or pair of keys, with {CLIENTS_PER_ZONE} clients in each zone")
     for name in CONTENDED:
         started = time.monotonic()
-        zones = run(nodes, name, CONTENTION_SECONDS, CLIENTS_PER_ZONE, f"hot{next(numbers)}")
+        # A hash tag selects the shard and so the leader's zone, which must be the same for the two rows that use one.
+        key = "item" if name in ("add", "stock reservation") else f"hot{next(numbers)}"
+        zones = run(nodes, name, CONTENTION_SECONDS, CLIENTS_PER_ZONE, key)
         seconds = time.monotonic() - started
         print_row(name, zones, lambda latencies: len(latencies) / seconds)  # noqa: B023
 

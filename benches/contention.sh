@@ -20,6 +20,7 @@ source chaos/e2e/own-demo.sh
 start_demo --nodes 1
 {
     kv keyspace alter default --mode sync "$@"
+    kv keyspace create tagged --mode sync --hash-tags "$@"
     kv fault delay us-east eu-west 30ms
     kv fault delay eu-west ap-south 50ms
     kv fault delay us-east ap-south 70ms

@@ -118,6 +118,36 @@ def scan(cell):
     wait_until(lambda: [entry.key.text for entry in cell.client.scan(cell.prefix, level=level)] == cell.keys, "a scan")
 
 
+@feature(InMirror.SERVED)
+def descending_scan(cell):
+    def newest() -> list[str]:
+        return [entry.key.text for entry in cell.client.scan(cell.prefix, level=level, descending=True, limit=5)]
+
+    cell.fill()
+    level = "eventual" if cell.target.home and not cell.target.forward else None
+    wait_until(lambda: newest() == cell.keys[:-6:-1], "a descending scan")
+
+
+@feature(InMirror.FORWARDED)
+def bounded_counters(cell):
+    def buy(txn):
+        txn.add(cell.keys[0], -1, min=0)
+        txn.add(cell.keys[1])
+
+    cell.client.add(cell.keys[0])
+    is_unenforceable = "async" in cell.target.options and len(cell.cluster.topology.zones) > 1
+    rejection = meridian.InvalidArgument if is_unenforceable else meridian.OutOfBounds
+    if not is_unenforceable:
+        cell.client.transact(buy)
+    for call in (lambda: cell.client.transact(buy), lambda: cell.client.add(cell.keys[0], -1, min=0)):
+        try:
+            call()
+        except rejection:
+            continue
+        raise AssertionError("an item was sold twice")
+    assert [cell.client.count(key) for key in cell.keys[:2]] == ([1, 0] if is_unenforceable else [0, 1])
+
+
 @feature(InMirror.FORWARDED)
 def counters(cell):
     for key in cell.keys:

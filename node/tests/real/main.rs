@@ -110,6 +110,8 @@ mod splits;
 #[cfg(test)]
 mod stale_disk;
 #[cfg(test)]
+mod strict_zones;
+#[cfg(test)]
 mod sync;
 #[cfg(test)]
 mod tls;

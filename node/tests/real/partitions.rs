@@ -17,7 +17,7 @@ async fn status(cluster: &Cluster, node: usize) -> admin::StatusResponse {
     status.unwrap().into_inner()
 }
 
-async fn block(cluster: &Cluster, from: &str, to: &str, one_way: bool) {
+pub(crate) async fn block(cluster: &Cluster, from: &str, to: &str, one_way: bool) {
     for node in ALL {
         let request = admin::FaultBlockRequest {
             from: from.to_owned(),

@@ -1,6 +1,8 @@
 //! Tests on simulated wide-area links: latency, saturated links, regions, and the exact schedules
 //! that break each rule of the `sync` fast paths.
 
+mod bounds;
+mod descending_scans;
 mod follower_commit;
 mod leader_balance;
 mod leader_placement;
@@ -8,6 +10,8 @@ mod links;
 mod partial_failures;
 mod quorum_reads;
 mod read_leases;
+mod reservations;
 mod schedule;
 mod seeds;
 mod settings;
+mod strict_zones;
