@@ -7,6 +7,7 @@ net=127.$((RANDOM % 200 + 20)).$((RANDOM % 250 + 1))
 KV_ENDPOINTS=$(printf "$net.%d:7400," ${hosts:-1 2 3 4 5})
 export KV_ENDPOINTS=${KV_ENDPOINTS%,}
 declare -A pids=()
+failure=
 touch "$work/node.toml"
 
 finish() {
@@ -18,12 +19,13 @@ finish() {
     wait 2>/dev/null || true
     if ((code)); then
         tail -n 15 "$work"/*.log >&2 || true
-        echo "$check: FAILED" >&2
+        echo "$check: FAILED$failure" >&2
     fi
     rm -rf "$work"
     exit "$code"
 }
 trap finish EXIT
+trap 'failure=" in line $LINENO: $BASH_COMMAND"' ERR
 
 kv() { "$bin/kv" --timeout 30s "$@"; }
 say() { echo "$(printf '%4d s' $SECONDS)  $*"; }

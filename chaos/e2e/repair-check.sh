@@ -9,6 +9,7 @@ check=repair
 hosts="1 2 3 4"
 # shellcheck source=chaos/e2e/own-sites.sh
 source "$(dirname "${BASH_SOURCE[0]}")/own-sites.sh"
+"$(dirname "${BASH_SOURCE[0]}")/../../deploy/prerequisites.sh" python3
 
 fail() {
     kv status >&2 || true
@@ -24,12 +25,16 @@ wait_until() {
 
 status_shows() { [[ $(kv status) == *"$1"* ]]; }
 
-# flip FILE PERCENT: inverts one byte of a file, at a percentage of its length.
-flip() {
-    local offset byte
-    offset=$(($(stat -c %s "$1") * $2 / 100))
-    byte=$(od -A n -t u1 -j "$offset" -N 1 "$1")
-    printf '%b' "\\0$(printf '%o' $((byte ^ 255)))" | dd of="$1" bs=1 seek="$offset" conv=notrunc status=none
+# damage FILE...: inverts ten bytes of each file. All are opened first, because a node that finds damage discards its files.
+damage() {
+    python3 - "$@" <<'PYTHON'
+import os, sys
+
+for file in [os.open(path, os.O_RDWR) for path in sys.argv[1:]]:
+    size = os.fstat(file).st_size
+    for offset in {size * percent // 100 for percent in range(5, 100, 10)}:
+        os.pwrite(file, bytes(byte ^ 255 for byte in os.pread(file, 1, offset)), offset)
+PYTHON
 }
 
 # A node whose rebuild has waited a minute for that of another node repairs its values in place.
@@ -79,9 +84,7 @@ kv node settle --wait 1m
 kv scrub
 # The restart of n3 has flushed its records to tables. Some records and values belong to replicas that have moved away and are never
 # read again, so each file is damaged in several places.
-for file in "$work"/n3/store/*.sst "$work/n1/store/values/000000.values"; do
-    for percent in $(seq 5 10 95); do flip "$file" "$percent"; done
-done
+damage "$work"/n3/store/*.sst "$work/n1/store/values/000000.values"
 wait_until "the node with damaged tables is rebuilt" is_rebuilt n3
 wait_until "the node with damaged values is repaired" is_repaired n1
 wait_until "the cluster is healthy" status_shows "The cluster is healthy"
