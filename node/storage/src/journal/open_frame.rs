@@ -12,6 +12,7 @@ use super::JournalOptions;
 use super::frame::{self, FramePlace, HEADER_BYTES};
 use super::record::{self, Piece};
 use super::segment::Location;
+use crate::value_log::locate_inline_values;
 use crate::{Batch, Op};
 
 /// The recent values cover at least the size of a segment divided by this number, and at most twice
@@ -34,7 +35,8 @@ pub(super) fn locate_values(batch: &Batch, options: &JournalOptions) -> Vec<Loca
         if let Op::Put { key, value } = op
             && value.len() >= options.value_bytes_min
         {
-            (options.locate)(key, value, options.value_bytes_min, &mut |range| {
+            let bytes_min = options.value_bytes_min;
+            locate_inline_values(options.locate, key, value, bytes_min, &mut |range| {
                 values.extend(value.get(range.clone()).map(|bytes| LocatedValue {
                     position,
                     range,

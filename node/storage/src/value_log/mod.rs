@@ -30,6 +30,7 @@ mod damage_list;
 mod dedup_cache;
 mod gc;
 mod inline_table;
+mod inline_values;
 mod partial_record;
 mod pointer;
 mod pointer_resolver;
@@ -59,6 +60,7 @@ use relocation_tracker::RelocationTracker;
 use value_files::{PinnedFiles, ValueFiles};
 
 pub use damage_list::DamagedRecord;
+pub(crate) use inline_values::locate_inline_values;
 pub use partial_record::{DamagedValue, PartialRecord, checksum};
 
 /// A function that finds the values of at least `bytes_min` bytes in a record. It calls `found`

@@ -12,7 +12,7 @@ use super::{DamagedValue, ValueLogEngine, back_references};
 use crate::{Batch, Durability, LOG_FAMILY_FIRST, Op, StorageError};
 
 /// From this number of values, a long-lived record is *crowded*: every write to its key would copy them all.
-const CROWDED_VALUES_MIN: usize = 4;
+pub(super) const CROWDED_VALUES_MIN: usize = 4;
 
 /// The size from which a value of a crowded record is worth a pointer and a read of its own.
 const CROWDED_VALUE_BYTES_MIN: usize = 512;
