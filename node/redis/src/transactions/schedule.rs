@@ -37,6 +37,8 @@ impl KeyspaceClient<'_> {
         let (service, started) = (self.service, Instant::now());
         loop {
             let (backend, id) = (self.with_new_deadline(), service.keyspace_id(self.keyspace));
+            // The transactions that the pause has held back are still queued after the switch.
+            let is_behind_backlog = service.has_just_switched(self.keyspace);
             let error = match backend
                 .schedule(Arc::clone(steps), watched, protocol, frontend)
                 .await
@@ -46,7 +48,8 @@ impl KeyspaceClient<'_> {
             };
 
             let has_met_alter = service.keyspace_id(self.keyspace) != id
-                || (errors::is_transient(&error) && service.is_switching(self.keyspace));
+                || (errors::is_transient(&error) && service.is_switching(self.keyspace))
+                || (errors::is_contended(&error) && is_behind_backlog);
             if !has_met_alter || started.elapsed() >= REDIS_ALTER_TIME {
                 return Err(error);
             }

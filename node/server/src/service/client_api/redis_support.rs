@@ -186,6 +186,16 @@ impl KvService {
         self.with_keyspace(keyspace, is_sealing).unwrap_or(false)
     }
 
+    /// Returns whether an alter or a split has switched the keyspace to its successor, and has not finished yet.
+    pub fn has_just_switched(&self, keyspace: &str) -> bool {
+        let catalog = self.calls.cluster.catalog();
+        let mut replaced = catalog.keyspaces.values().filter(|old| old.moved);
+        replaced.any(|old| {
+            let serving = catalog.keyspace_named(keyspace);
+            serving.is_some_and(|serving| serving.lineage == old.lineage)
+        })
+    }
+
     /// Returns whether `permissions` allow reading `key`. Unlike a request, this records no denial.
     pub fn may_read(&self, keyspace: &str, key: &[u8], permissions: &Permissions) -> bool {
         let is_granted = |keyspace: &Keyspace| {
