@@ -211,7 +211,7 @@ grpc-check: binaries ## Run the examples of docs/guides/grpc.md against a tempor
 examples-check: binaries ## Build the Go and Java carts, and let them merge the writes of a partition
 	@chaos/e2e/examples-check.sh "$(BIN_DIR)"
 
-redis-check: binaries ## Compare replies with Redis, and run Redis libraries and job queues against temporary clusters (PART=protocol, clients or queues)
+redis-check: binaries ## Compare replies with Redis, and run Redis libraries and job queues against temporary clusters (PART=protocol, clients, queues or rates)
 	@chaos/e2e/redis-check.sh "$(BIN_DIR)"
 
 console-check: binaries ## Test the web console in a browser against a temporary cluster

@@ -3,12 +3,13 @@
 # three zones of its own, one of which is cut off meanwhile. Expects kv and kv-node in BIN_DIR.
 # PART=queues runs only the job queues across zones, and PART=clients everything else.
 # PART=protocol is PART=clients without the libraries of other projects, which take minutes to install and run.
+# PART=rates only measures the throughput of the job queues.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
 export PATH="${1:?usage: redis-check.sh BIN_DIR}:$PATH"
 part=${PART:-all}
-[[ $part =~ ^(all|clients|protocol|queues)$ ]] || { echo "PART must be all, clients, protocol or queues" >&2; exit 2; }
+[[ $part =~ ^(all|clients|protocol|queues|rates)$ ]] || { echo "PART must be all, clients, protocol, queues or rates" >&2; exit 2; }
 deploy/prerequisites.sh redis-server openssl
 if [[ $part == protocol ]]; then
     tools=$(python/venv.sh redis-protocol 'redis>=8,<9' 'ruff>=0.6,<1')
@@ -29,8 +30,9 @@ end_others() {
     if [[ -f $work/redis.pid ]]; then kill "$(<"$work/redis.pid")"; fi
 }
 
+if [[ $part == rates ]]; then "$tools/bin/python" -B chaos/e2e/redis/queue_rates.py "$work" "$queue_tools/bin/python"; fi
 if [[ $part =~ all|queues ]]; then "$tools/bin/python" -B chaos/e2e/redis/job_queues.py "$work" "$queue_tools/bin/python"; fi
-if [[ $part == queues ]]; then exit; fi
+if [[ $part =~ queues|rates ]]; then exit; fi
 
 start_demo
 redis-server --port 0 --unixsocket "$work/redis.sock" --save '' --dir "$work" --pidfile "$work/redis.pid" --daemonize yes >/dev/null

@@ -12,15 +12,16 @@ from redis.backoff import NoBackoff
 from redis.retry import Retry
 
 client = redis.Redis.from_url(os.environ["REDIS_URL"], retry=Retry(NoBackoff(), 0))
-taken = f"blmove:taken:{os.getpid()}"
+prefix = os.environ.get("TAG", "blmove")
+jobs, taken = f"{prefix}:jobs", f"{prefix}:taken:{os.getpid()}"
 
 if sys.argv[1:]:
-    client.lpush("blmove:jobs", *range(int(sys.argv[1])))
+    client.lpush(jobs, *range(int(sys.argv[1])))
     sys.exit()
 
 while True:
     try:
-        if job := client.blmove("blmove:jobs", taken, 2, "RIGHT", "LEFT"):
+        if job := client.blmove(jobs, taken, 2, "RIGHT", "LEFT"):
             with open(os.environ["RUNS"], "a") as runs:
                 runs.write(f"{int(job)}\n")
             client.lrem(taken, 1, job)

@@ -7,6 +7,7 @@ import celery
 
 URL = os.environ["REDIS_URL"]
 app = celery.Celery(broker=URL)
+app.conf.broker_transport_options = {"global_keyprefix": os.environ.get("TAG", "")}
 
 
 @app.task(name="record")

@@ -6,7 +6,7 @@ import sys
 import dramatiq
 from dramatiq.brokers.redis import RedisBroker
 
-dramatiq.set_broker(RedisBroker(url=os.environ["REDIS_URL"]))
+dramatiq.set_broker(RedisBroker(url=os.environ["REDIS_URL"], namespace=os.environ.get("TAG", "dramatiq")))
 
 
 @dramatiq.actor

@@ -211,16 +211,29 @@ def check_chord(cluster: Cluster) -> None:
         subprocess.run([*PYTHON, "-c", chord], cwd=HERE, env=environment, check=True)
 
 
-with Cluster(Topology("three zones", ZONES, 1), directory, ["jobs"], "allow_fault_injection = true") as cluster:
-    cluster.kv("keyspace", "create", "jobs", "--mode", "sync")
-    cluster.wait_until_healthy()
-    try:
-        check_chord(cluster)
-        check_graceful_restarts(cluster)
-        check_leader_kill(cluster)
-    except BaseException:
-        for log in sorted(directory.glob("*.worker.log")):
-            lines = [line for line in log.read_text().splitlines() if "JID-" not in line and " jid=" not in line]
-            print(f"--- {log.name}", *lines[-25:], sep="\n", file=sys.stderr)
-        print({program.name: len(program.runs()) for program in PROGRAMS if (directory / f"{program.name}.runs").exists()}, file=sys.stderr)
-        raise
+@contextmanager
+def jobs_cluster(data: Path, *options: str) -> Iterator[Cluster]:
+    """Yields three zones whose Redis database is a sync keyspace with the given options."""
+    with Cluster(Topology("three zones", ZONES, 1), data, ["jobs"], "allow_fault_injection = true") as cluster:
+        cluster.kv("keyspace", "create", "jobs", "--mode", "sync", *options)
+        cluster.wait_until_healthy()
+        yield cluster
+
+
+def main() -> None:
+    with jobs_cluster(directory) as cluster:
+        try:
+            check_chord(cluster)
+            check_graceful_restarts(cluster)
+            check_leader_kill(cluster)
+        except BaseException:
+            for log in sorted(directory.glob("*.worker.log")):
+                lines = [line for line in log.read_text().splitlines() if "JID-" not in line and " jid=" not in line]
+                print(f"--- {log.name}", *lines[-25:], sep="\n", file=sys.stderr)
+            started = [program for program in PROGRAMS if (directory / f"{program.name}.runs").exists()]
+            print({program.name: len(program.runs()) for program in started}, file=sys.stderr)
+            raise
+
+
+if __name__ == "__main__":
+    main()

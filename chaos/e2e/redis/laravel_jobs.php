@@ -10,7 +10,7 @@ function open_queue(): Illuminate\Queue\RedisQueue
     $url = parse_url(getenv("REDIS_URL"));
     $redis = new Illuminate\Redis\RedisManager(new stdClass, "phpredis", ["default" => ["host" => $url["host"], "port" => $url["port"]]]);
     // No reserved job is handed out again during the check.
-    $queue = new Illuminate\Queue\RedisQueue($redis, "default", "default", 3600);
+    $queue = new Illuminate\Queue\RedisQueue($redis, getenv("TAG") ?: "default", "default", 3600);
     $queue->setContainer(new Illuminate\Container\Container);
     return $queue;
 }
