@@ -125,10 +125,10 @@ def main() -> None:
         print_row(name, run(nodes, name, LATENCY_SECONDS), lambda latencies: statistics.median(latencies or [float("nan")]))
 
     print(f"per second on one key or pair of keys, with {CLIENTS_PER_ZONE} clients in each zone")
-    for name in CONTENDED:
+    for row, name in enumerate(CONTENDED):
         started = time.monotonic()
-        # A hash tag selects the shard and so the leader's zone, which must be the same for the two rows that use one.
-        key = "item" if name in ("add", "stock reservation") else f"hot{next(numbers)}"
+        # Keys are the same in every run, because their shards determine the rate. The two rows with a hash tag share a shard.
+        key = "item" if name in ("add", "stock reservation") else f"hot{row}"
         zones = run(nodes, name, CONTENTION_SECONDS, CLIENTS_PER_ZONE, key)
         seconds = time.monotonic() - started
         print_row(name, zones, lambda latencies: len(latencies) / seconds)  # noqa: B023
