@@ -111,11 +111,13 @@ async fn create(
         let request = request.clone();
         async move { node.keyspace_create(request).await }
     });
-    let created = Box::pin(created).await?.keyspace;
+    let mut created = Box::pin(created).await?.keyspace;
     control::await_propagation(app, admin).await;
 
-    if let Some(keyspace) = &created {
+    if let Some(keyspace) = &mut created {
         Box::pin(set_initial_limits(app, admin, &keyspace.name, options)).await?;
+        // The response describes the keyspace before those calls.
+        keyspace.strict_zones = options.strict_zones;
     }
     show(app, created.as_slice())?;
     Ok(CommandStatus::Success)
