@@ -13,7 +13,8 @@ use meridian_core::config::InjectedBugs;
 use meridian_core::log::{streams, value_locator};
 use meridian_storage::{
     Batch, Durability, Engine, FileBackend, InjectedJournalBugs, InjectedValueBugs, JournalEngine,
-    JournalOptions, MemoryEngine, MemoryFiles, StorageError, ValueLogEngine, ValueLogOptions,
+    JournalOptions, MemoryEngine, MemoryFiles, MemoryMark, StorageError, ValueLogEngine,
+    ValueLogOptions,
 };
 use rand::rngs::SmallRng;
 
@@ -33,13 +34,18 @@ pub struct SimDisk {
     records: Arc<MemoryEngine>,
     files: Arc<MemoryFiles>,
     segments: Arc<MemoryFiles>,
+    mark: Arc<MemoryMark>,
     journal: Arc<JournalEngine>,
     engine: Arc<ValueLogEngine>,
     injected_bugs: InjectedBugs,
     writes: u64,
 }
 
-fn open_journal(records: &Arc<MemoryEngine>, segments: &Arc<MemoryFiles>) -> Arc<JournalEngine> {
+fn open_journal(
+    records: &Arc<MemoryEngine>,
+    segments: &Arc<MemoryFiles>,
+    mark: &Arc<MemoryMark>,
+) -> Arc<JournalEngine> {
     let options = JournalOptions {
         is_stream_key: streams::is_stream_key,
         locate: value_locator::locate,
@@ -48,12 +54,16 @@ fn open_journal(records: &Arc<MemoryEngine>, segments: &Arc<MemoryFiles>) -> Arc
         segment_bytes: 32 << 10,
         budget_bytes: 128 << 10,
         stream_records_max: 1 << 10,
-        accept_torn_frame: false,
         injected_bugs: InjectedJournalBugs::default(),
     };
     #[expect(clippy::expect_used, reason = "the panic fails the run")]
-    let journal = JournalEngine::open(Arc::clone(records) as _, Arc::clone(segments) as _, options)
-        .expect("a journal must open after any crash");
+    let journal = JournalEngine::open(
+        Arc::clone(records) as _,
+        Arc::clone(segments) as _,
+        Arc::clone(mark) as _,
+        options,
+    )
+    .expect("a journal must open after any crash");
     Arc::new(journal)
 }
 
@@ -88,11 +98,13 @@ impl SimDisk {
     /// Creates an empty disk.
     pub fn new(injected_bugs: InjectedBugs) -> Self {
         let (records, files, segments) = (Arc::default(), Arc::default(), Arc::default());
-        let journal = open_journal(&records, &segments);
+        let mark = Arc::default();
+        let journal = open_journal(&records, &segments, &mark);
         Self {
             engine: open_engine(&journal, &files, injected_bugs),
             journal,
             segments,
+            mark,
             records,
             files,
             injected_bugs,
@@ -208,7 +220,8 @@ impl SimDisk {
 
         let kept = self.crash_tables(rng);
         self.files.crash();
-        self.journal = open_journal(&self.records, &self.segments);
+        self.mark.crash(!is_torn);
+        self.journal = open_journal(&self.records, &self.segments, &self.mark);
         self.engine = open_engine(&self.journal, &self.files, self.injected_bugs);
         if had_journal {
             unsynced * usize::from(self.engine.synced_to() == synced_to)

@@ -510,6 +510,7 @@ impl From<StorageError> for Error {
                 detail: error.to_string(),
             },
             StorageError::Io { .. }
+            | StorageError::DamagedJournal { .. }
             | StorageError::Torn { .. }
             | StorageError::Poisoned
             | StorageError::Locked { .. } => Self::Poisoned,

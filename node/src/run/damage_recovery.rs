@@ -54,7 +54,9 @@ pub(super) async fn after_open_failure(
     error: StorageError,
 ) -> Result<AfterStop, RunError> {
     match error {
-        StorageError::Corruption { .. } => rebuild_offline(config, tls, error.into()).await,
+        StorageError::Corruption { .. } | StorageError::DamagedJournal { .. } => {
+            rebuild_offline(config, tls, error.into()).await
+        }
         StorageError::Io { .. }
         | StorageError::MissingValueFiles { .. }
         | StorageError::Torn { .. }

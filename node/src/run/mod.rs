@@ -121,7 +121,7 @@ const fn advice(error: &StorageError) -> &'static str {
             ". No record was changed. Restore the missing files to store/values in the data directory. If you cannot, move the data \
              directory aside and start the node with an empty one, as you would after a disk failure"
         }
-        StorageError::Corruption { .. } => {
+        StorageError::Corruption { .. } | StorageError::DamagedJournal { .. } => {
             ". To recover, move the data directory aside, and follow \"Lost disk or machine\" in \
              docs/operations/lost-node.md"
         }

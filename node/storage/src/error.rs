@@ -20,6 +20,13 @@ pub enum StorageError {
         /// The location of the corruption, as far as it is known.
         detail: String,
     },
+    /// The store cannot be opened, because frames of its journal are damaged or missing. A salvage can
+    /// save the rest.
+    #[error("corruption in the storage engine: {detail}")]
+    DamagedJournal {
+        /// The location of the damage.
+        detail: String,
+    },
     /// Some of the files that hold large values are missing from the store's directory, although
     /// records refer to them. No record was changed.
     #[error("records refer to missing value files: {}", format_file_names(files))]
@@ -86,6 +93,7 @@ impl StorageError {
     pub fn has_no_effect(&self) -> bool {
         match self {
             Self::Torn { .. }
+            | Self::DamagedJournal { .. }
             | Self::MissingValueFiles { .. }
             | Self::DiskFull { .. }
             | Self::Poisoned
@@ -101,6 +109,7 @@ impl StorageError {
             Self::DiskFull { .. } => true,
             Self::Io { .. }
             | Self::Corruption { .. }
+            | Self::DamagedJournal { .. }
             | Self::MissingValueFiles { .. }
             | Self::Torn { .. }
             | Self::Poisoned

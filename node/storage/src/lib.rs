@@ -50,9 +50,9 @@ pub use directory::create_dir_durably;
 pub use engine::{Durability, Engine, EngineStats, PartialScanCallback, Read, ScanCallback, View};
 pub use error::StorageError;
 pub use file_backend::FileBackend;
-pub use journal::{InjectedJournalBugs, JournalEngine, JournalOptions, Tables};
+pub use journal::{InjectedJournalBugs, JournalEngine, JournalOptions, MarkFile, Tables};
 pub use keys::{LOG_FAMILY_FIRST, prefix_end};
-pub use memory::{MemoryEngine, MemoryFiles};
+pub use memory::{MemoryEngine, MemoryFiles, MemoryMark};
 #[cfg(feature = "rocks")]
 pub use rocks::{DiskEngine, RecordLayout, RocksEngine, RocksOptions};
 pub use value_log::{

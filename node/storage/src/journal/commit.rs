@@ -11,7 +11,7 @@ use super::frame::FramePlace;
 use super::open_frame::locate_values;
 use super::pending_batch::PendingBatch;
 use super::segment::Segment;
-use super::{Inserted, JournalEngine};
+use super::{Inserted, JournalEngine, sync_mark};
 use crate::{Batch, Durability, StorageError};
 
 /// The number of pending batches from which a buffered write syncs. Every read searches them all.
@@ -116,6 +116,7 @@ impl JournalEngine {
 
         files.append(place.segment, place.offset.into(), bytes)?;
         files.sync(place.segment)?;
+        sync_mark::store(&*self.mark, place.number)?;
         segment
             .len
             .fetch_add(bytes.len().saturating_as(), Ordering::AcqRel);

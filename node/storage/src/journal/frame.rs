@@ -40,10 +40,8 @@ pub(super) struct Frame {
 pub(super) enum Fault {
     /// The file ends too early, or sectors are zeros.
     Unwritten,
-    /// The frame has other bytes than were written.
-    Garbled,
-    /// A later frame exists, so this one was synced.
-    Synced,
+    /// The frame has other bytes than were written, or a later frame shows that it was synced.
+    Damaged,
 }
 
 /// Fills in the header for which `frame` begins with space, and pads it.
@@ -108,15 +106,13 @@ pub(super) fn parse(
     let Some(header) = parse_header(file, segment, offset) else {
         let mut later = (offset..file.len()).step_by(page_bytes);
         let sector = file.get(offset..offset + page_bytes / SECTORS_PER_PAGE);
-        return Err(
-            if later.any(|offset| parse_header(file, segment, offset).is_some()) {
-                Fault::Synced
-            } else if sector.is_none_or(is_zero) {
-                Fault::Unwritten
-            } else {
-                Fault::Garbled
-            },
-        );
+        let is_unwritten = sector.is_none_or(is_zero)
+            && !later.any(|offset| parse_header(file, segment, offset).is_some());
+        return Err(if is_unwritten {
+            Fault::Unwritten
+        } else {
+            Fault::Damaged
+        });
     };
 
     let changes = offset + HEADER_BYTES..offset + HEADER_BYTES + header.len;
@@ -128,11 +124,9 @@ pub(super) fn parse(
             changes,
             end,
         })
-    } else if end < file.len() {
-        Err(Fault::Synced)
-    } else if zero_sectors(frame, page_bytes) > header.zero_sectors {
+    } else if end == file.len() && zero_sectors(frame, page_bytes) > header.zero_sectors {
         Err(Fault::Unwritten)
     } else {
-        Err(Fault::Garbled)
+        Err(Fault::Damaged)
     }
 }

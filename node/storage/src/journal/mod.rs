@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! write   encode the batch into the open frame, and keep it as a pending batch
-//! commit  append the frame to a segment -> fsync -> insert its batches into the tables
+//! commit  append the frame to a segment -> fsync -> write the sync mark -> insert its batches into the tables
 //! read    pending batches, then stream records in the segments, then the tables
 //! retire  move the oldest segment's live records into the tables -> flush -> delete the segment
 //! ```
@@ -28,6 +28,7 @@ mod recovery;
 mod retirement;
 mod segment;
 mod stream_index;
+mod sync_mark;
 mod tables;
 mod view;
 
@@ -48,6 +49,7 @@ use stream_index::StreamUsage;
 use tables::Progress;
 use view::{JournalView, Overlay};
 
+pub use sync_mark::MarkFile;
 pub use tables::Tables;
 
 /// The options of a [`JournalEngine`].
@@ -69,8 +71,6 @@ pub struct JournalOptions {
     pub budget_bytes: u64,
     /// The same for the number of stream records, which bounds the memory of their index.
     pub stream_records_max: u64,
-    /// Whether to discard an invalid last frame that may have been synced ([`StorageError::Torn`]).
-    pub accept_torn_frame: bool,
     /// Deliberate bugs that verify that the tests detect them. Production enables none.
     pub injected_bugs: InjectedJournalBugs,
 }
@@ -94,6 +94,10 @@ pub struct InjectedJournalBugs {
     pub view_without_pending: BugSwitch,
     /// Takes any invalid frame for the end of the journal.
     pub damage_is_torn_tail: BugSwitch,
+    /// Takes any zeros at the end of the journal for a torn frame.
+    pub ignore_sync_mark: BugSwitch,
+    /// Appends behind a frame whose fsync has failed, without writing it again.
+    pub trust_page_cache: BugSwitch,
 }
 
 /// An engine that logs batches in a journal, and keeps their long-lived records in [`Tables`].
@@ -102,6 +106,7 @@ pub struct InjectedJournalBugs {
 pub struct JournalEngine {
     shared: Arc<Shared>,
     tables: Arc<dyn Tables>,
+    mark: Arc<dyn MarkFile>,
     is_enabled: AtomicBool,
     /// Whether the store has a journal. A write to the tables' own log holds the lock.
     is_active: RwLock<bool>,
@@ -160,14 +165,25 @@ impl JournalEngine {
     /// Opens the journal in `files`, and replays what `tables` lack. No other code may use either.
     ///
     /// # Errors
-    /// * [`StorageError::Corruption`] if a synced frame or a segment is damaged or missing.
-    /// * [`StorageError::Torn`] if the last frame is invalid, and may have been synced.
+    /// Returns [`StorageError::DamagedJournal`] if a frame that may have been synced is damaged or missing.
     pub fn open(
         tables: Arc<dyn Tables>,
         files: Arc<dyn FileBackend>,
+        mark: Arc<dyn MarkFile>,
         options: JournalOptions,
     ) -> Result<Self, StorageError> {
-        let engine = Self {
+        let engine = Self::new(tables, files, mark, options);
+        engine.recover()?;
+        Ok(engine)
+    }
+
+    fn new(
+        tables: Arc<dyn Tables>,
+        files: Arc<dyn FileBackend>,
+        mark: Arc<dyn MarkFile>,
+        options: JournalOptions,
+    ) -> Self {
+        Self {
             shared: Arc::new(Shared {
                 files,
                 options,
@@ -175,6 +191,7 @@ impl JournalEngine {
                 damage: OnceLock::new(),
             }),
             tables,
+            mark,
             is_enabled: AtomicBool::new(false),
             is_active: RwLock::new(false),
             durable: AtomicU64::new(0),
@@ -183,9 +200,7 @@ impl JournalEngine {
             inserted: Mutex::default(),
             open_frame: Mutex::default(),
             overlay: RwLock::default(),
-        };
-        engine.recover()?;
-        Ok(engine)
+        }
     }
 
     /// Returns whether the store has a journal, which earlier releases cannot read.

@@ -2,6 +2,7 @@
 //! power loss destroys unsynced bytes, and tests can corrupt individual bytes.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::path::PathBuf;
 
 use az::SaturatingAs;
@@ -15,6 +16,9 @@ struct MemoryFile {
     synced_len: usize,
     /// The offsets of the bytes that [`MemoryFiles::corrupt`] has inverted.
     corrupted: Vec<usize>,
+    /// The bytes of a failed sync. As in Linux, they stay readable until a power loss, but no later sync
+    /// writes them.
+    cached_only: Range<usize>,
 }
 
 /// An in-memory directory of files, with fault injection.
@@ -60,6 +64,20 @@ impl MemoryFiles {
             lost.for_each(|sector| sector.fill(0));
             file.bytes.append(&mut unsynced);
             file.synced_len = file.bytes.len();
+
+            let cached_only = file.bytes.get_mut(std::mem::take(&mut file.cached_only));
+            cached_only.unwrap_or_default().fill(0);
+        }
+    }
+
+    /// Simulates a restart of the process alone, which finds all bytes in the page cache. If a failure was
+    /// injected, the bytes that it left unsynced count as those of a failed sync.
+    pub fn restart(&self) {
+        let has_failed = self.changes_left.lock().take() == Some(0);
+        for file in self.files.lock().values_mut() {
+            if has_failed && file.synced_len < file.bytes.len() {
+                file.cached_only = file.synced_len..file.bytes.len();
+            }
         }
     }
 
@@ -89,7 +107,7 @@ impl MemoryFiles {
     }
 
     /// Returns whether [`MemoryFiles::corrupt`] has flipped a byte in `range` of the file `number`.
-    pub fn is_corrupted(&self, number: u32, range: std::ops::Range<u32>) -> bool {
+    pub fn is_corrupted(&self, number: u32, range: Range<u32>) -> bool {
         let is_in_range =
             |offset: &usize| u32::try_from(*offset).is_ok_and(|offset| range.contains(&offset));
         self.files
@@ -156,6 +174,10 @@ impl FileBackend for MemoryFiles {
         let start = offset.saturating_as::<usize>();
         let range = start..start.saturating_add(bytes.len());
         self.with_file(number, |file| {
+            file.synced_len = file.bytes.len();
+            if range.contains(&file.cached_only.start) {
+                file.cached_only = 0..0;
+            }
             file.corrupted.retain(|offset| !range.contains(offset));
             let target = file.bytes.get_mut(range);
             target.map(|target| target.copy_from_slice(bytes))

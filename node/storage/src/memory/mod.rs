@@ -15,6 +15,7 @@
 //! shares the tree with the engine, so only the tree nodes that change later are copied.
 
 mod files;
+mod mark;
 mod new_table;
 mod simulated_disk;
 
@@ -31,6 +32,7 @@ use new_table::MemoryTable;
 use simulated_disk::{DiskSnapshot, SimulatedDisk};
 
 pub use files::MemoryFiles;
+pub use mark::MemoryMark;
 
 /// An in-memory [`Engine`] that can inject crashes, torn writes, corruption and a full disk.
 #[derive(Debug, Default)]

@@ -6,10 +6,12 @@ use std::time::Duration;
 
 use super::background_threads::{FailureLog, PeriodicThread};
 use super::disk_files::DiskFiles;
+use super::disk_mark::DiskMark;
 use super::free_space::FreeSpace;
 use super::{RecordLayout, RocksEngine, RocksOptions, errors};
 use crate::{
-    Batch, Durability, Engine, InjectedJournalBugs, JournalEngine, JournalOptions, StorageError,
+    Batch, Durability, Engine, InjectedJournalBugs, JournalEngine, JournalOptions, MarkFile,
+    StorageError,
 };
 
 /// The minimum size of a value that the journal stores once. Finding values takes a decoding of
@@ -33,6 +35,9 @@ const BUFFER_BYTES_PER_STREAM_RECORD: u64 = 11;
 /// A buffered batch that no synced one follows is durable within twice this time.
 const MAINTENANCE_INTERVAL: Duration = Duration::from_millis(250);
 
+/// The sync mark becomes durable in one of this many rounds, so a power loss sets it back by about a second.
+const CHECK_ROUNDS: u32 = 4;
+
 /// Opens the journal above `tables`, and starts its thread, which syncs the journal when it stops.
 pub(super) fn open(
     path: &Path,
@@ -52,12 +57,16 @@ pub(super) fn open(
         segment_bytes,
         budget_bytes: scaled.wal_bytes,
         stream_records_max: scaled.write_buffer_bytes / BUFFER_BYTES_PER_STREAM_RECORD,
-        accept_torn_frame: options.accept_torn_log,
         injected_bugs: InjectedJournalBugs::default(),
     };
     let files = Arc::new(DiskFiles::for_journal(path, segment_bytes));
-    let journal = JournalEngine::open(Arc::new(tables), Arc::clone(&files) as _, journal_options)?;
-    let journal = Arc::new(journal);
+    let mark = Arc::new(DiskMark::new(path));
+    let journal = Arc::new(JournalEngine::open(
+        Arc::new(tables),
+        Arc::clone(&files) as _,
+        Arc::clone(&mark) as _,
+        journal_options,
+    )?);
 
     let (path, reserve_bytes) = (path.to_path_buf(), options.reserve_bytes);
     let maintained = Arc::clone(&journal);
@@ -68,13 +77,19 @@ pub(super) fn open(
         };
         let mut measure_failures = FailureLog::new("measuring the free disk space");
         let mut failures = FailureLog::new("maintaining the journal");
+        let mut mark_failures = FailureLog::new("syncing the journal's mark");
+        let mut is_check_due = (0..CHECK_ROUNDS).map(|round| round == 0).cycle();
         while !wait_for_stop(MAINTENANCE_INTERVAL) {
             let disk = measure_failures.check(FreeSpace::measure(&path));
             let is_low_on_space = disk.is_some_and(|disk| disk.is_low(reserve_bytes));
             failures.check(maintained.maintain(is_low_on_space, &prepare));
+            if is_check_due.next() == Some(true) {
+                mark_failures.check(mark.sync());
+            }
         }
 
-        if let Err(error) = maintained.write(&Batch::new(), Durability::Synced) {
+        let synced = maintained.write(&Batch::new(), Durability::Synced);
+        if let Err(error) = synced.and_then(|()| mark.sync()) {
             tracing::warn!(%error, "cannot sync the store before closing it");
         }
     })?;

@@ -21,6 +21,7 @@ mod deletion_probes;
 mod disk_engine;
 mod disk_files;
 mod disk_journal;
+mod disk_mark;
 mod errors;
 mod free_space;
 mod new_table;

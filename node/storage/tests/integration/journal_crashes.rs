@@ -48,7 +48,7 @@ impl Simulation {
             ..OPTIONS
         };
         let mut simulation = Self {
-            engine: JournalEngine::open(disk.tables.clone(), disk.files.clone(), options).unwrap(),
+            engine: disk.reopen(options).unwrap(),
             rng,
             disk,
             options,
@@ -89,7 +89,7 @@ impl Simulation {
             96 => self.disk.tables.fail_next_write(StorageError::Io {
                 detail: "injected".to_owned(),
             }),
-            97 => self.check_damage()?,
+            97..99 => self.check_damage()?,
             _ => self.crash()?,
         }
         Ok(())
@@ -195,7 +195,7 @@ impl Simulation {
         ensure(found == expected, "a scan is wrong")
     }
 
-    /// Flips a byte of a copy of the journal, which must then be rejected or have lost nothing.
+    /// Flips a byte of a copy of the journal, or zeroes or cuts the rest of a segment. The copy must then be rejected or have lost nothing.
     fn check_damage(&mut self) -> Check {
         let copy = self.disk.copy();
         let files = copy.files.list().unwrap();
@@ -206,20 +206,37 @@ impl Simulation {
 
         let (number, len) = files[self.rng.random_range(0..files.len())];
         let offset = self.rng.random_range(0..usize::try_from(len).unwrap());
-        copy.files.corrupt(number, offset);
+        let at = u64::try_from(offset).unwrap();
+        match self.rng.random_range(0..3) {
+            0 => copy.files.corrupt(number, offset),
+            1 => copy.files.truncate(number, at).unwrap(),
+            _ => {
+                let zeros = vec![0; usize::try_from(len - at).unwrap()];
+                copy.files.overwrite(number, at, &zeros).unwrap();
+            }
+        }
         match copy.open(self.options) {
             Ok(engine) => {
                 let found = contents(&engine).map_err(describe)?;
                 ensure(self.states.contains(&found), "damage went unnoticed")
             }
-            Err(StorageError::Corruption { .. } | StorageError::Torn { .. }) => Ok(()),
+            Err(StorageError::DamagedJournal { .. }) => Ok(()),
             Err(error) => Err(describe(error)),
         }
     }
 
     fn crash_after(&mut self, error: &StorageError) -> Check {
         ensure(error.to_string().contains("injected"), &error.to_string())?;
-        self.crash()
+        if self.rng.random() || !self.engine.is_active() {
+            return self.crash();
+        }
+
+        // Only the process restarts, so the page cache survives.
+        self.view = None;
+        self.disk.files.restart();
+        self.disk.tables.crash(0);
+        self.engine = self.disk.reopen(self.options).map_err(describe)?;
+        self.check_recovered_state()
     }
 
     fn crash(&mut self) -> Check {
@@ -230,6 +247,7 @@ impl Simulation {
             let is_written = || !is_torn || self.rng.random_bool(0.8);
             let files = &self.disk.files;
             files.crash_by_sector(SECTOR_BYTES, |bytes| bytes * share / 100, is_written);
+            self.disk.mark.crash(self.rng.random());
             let tables = &self.disk.tables;
             tables.crash(self.rng.random_range(0..=tables.unsynced()));
 
@@ -237,16 +255,21 @@ impl Simulation {
             if self.rng.random_bool(0.2) {
                 files.fail_after(self.rng.random_range(0..3));
             }
-            match JournalEngine::open(tables.clone(), files.clone(), self.options) {
+            match self.disk.reopen(self.options) {
                 Ok(engine) => break self.engine = engine,
                 Err(error) => ensure(error.to_string().contains("injected"), &error.to_string())?,
             }
         }
 
+        ensure(self.engine.synced_to() >= synced_to, "the position fell")?;
+        self.check_recovered_state()
+    }
+
+    fn check_recovered_state(&mut self) -> Check {
         let found = contents(&self.engine).map_err(describe)?;
         ensure(self.states.contains(&found), "a crash left a wrong state")?;
         self.states = vec![found];
-        ensure(self.engine.synced_to() >= synced_to, "the position fell")
+        Ok(())
     }
 }
 
@@ -261,7 +284,7 @@ fn journal_behaves_like_an_ordered_map_and_keeps_every_synced_batch() {
 
 #[test]
 fn every_injected_bug_is_detected() {
-    let switches: [fn(&mut InjectedJournalBugs) -> &mut BugSwitch; 8] = [
+    let switches: [fn(&mut InjectedJournalBugs) -> &mut BugSwitch; 10] = [
         |bugs| &mut bugs.insert_before_sync,
         |bugs| &mut bugs.delete_before_flush,
         |bugs| &mut bugs.delete_under_view,
@@ -270,6 +293,8 @@ fn every_injected_bug_is_detected() {
         |bugs| &mut bugs.replay_skips_deletions,
         |bugs| &mut bugs.view_without_pending,
         |bugs| &mut bugs.damage_is_torn_tail,
+        |bugs| &mut bugs.ignore_sync_mark,
+        |bugs| &mut bugs.trust_page_cache,
     ];
     for switch in switches {
         let mut bugs = InjectedJournalBugs::default();

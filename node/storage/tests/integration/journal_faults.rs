@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use meridian_storage::{
-    Batch, Durability, Engine, FileBackend, JournalEngine, JournalOptions, Read, StorageError,
+    Batch, Durability, Engine, FileBackend, JournalEngine, MarkFile, Read, StorageError,
 };
 
 use crate::journal_fixture::{JournalDisk, OPTIONS, contents, maintain, stream_key};
@@ -29,20 +29,19 @@ fn disk_with_frames() -> (JournalDisk, JournalEngine) {
 }
 
 fn is_corrupt(disk: &JournalDisk) -> bool {
-    let options = JournalOptions {
-        accept_torn_frame: true,
-        ..OPTIONS
-    };
     let before = disk.files.list().unwrap();
-    let error = disk.open(options).err();
+    let error = disk.open(OPTIONS).err();
     assert_eq!(disk.files.list().unwrap(), before);
-    matches!(error, Some(StorageError::Corruption { .. }))
+    matches!(
+        error,
+        Some(StorageError::Corruption { .. } | StorageError::DamagedJournal { .. })
+    )
 }
 
 #[test]
 fn store_has_no_journal_until_it_is_enabled_and_prepared() {
     let disk = JournalDisk::default();
-    let engine = JournalEngine::open(disk.tables.clone(), disk.files.clone(), OPTIONS).unwrap();
+    let engine = disk.reopen(OPTIONS).unwrap();
     maintain(&engine, false).unwrap();
     engine.enable_journal();
     let failure = || Err(StorageError::Poisoned);
@@ -113,14 +112,14 @@ fn damaged_stream_record_fails_its_read_and_is_reported() {
 #[test]
 fn missing_or_shortened_segment_is_corruption() {
     let (disk, _engine) = disk_with_frames();
-    for missing in [&[1][..], &[2], &[3], &[4], &[3, 4], &[1, 2, 3, 4]] {
+    for missing in [&[1][..], &[2], &[3], &[3, 4], &[1, 2, 3, 4]] {
         let copy = disk.copy();
         for number in missing {
             copy.files.remove(*number);
         }
         assert!(is_corrupt(&copy), "{missing:?}");
     }
-    for (number, len) in [(1, 0), (1, 256), (2, 300), (2, 1792)] {
+    for (number, len) in [(1, 0), (1, 256), (2, 300), (2, 1792), (3, 0), (3, 768)] {
         let copy = disk.copy();
         copy.files.truncate(number, len).unwrap();
         assert!(is_corrupt(&copy), "{number} {len}");
@@ -137,40 +136,68 @@ fn journal_and_tables_of_different_times_are_corruption() {
 
     for (tables, files) in [(&old, &new), (&new, &old), (&JournalDisk::default(), &old)] {
         let (tables, files) = (tables.copy().tables, files.copy().files);
-        assert!(is_corrupt(&JournalDisk { tables, files }));
+        let mark = std::sync::Arc::default();
+        assert!(is_corrupt(&JournalDisk {
+            tables,
+            files,
+            mark
+        }));
     }
 }
 
 #[test]
-fn zeroed_frame_is_corruption_unless_it_is_the_last() {
-    let (disk, _engine) = disk_with_frames();
-    let zeroed = |offset| {
+fn missing_empty_segment_is_created_again_even_without_a_mark() {
+    let (disk, engine) = disk_with_frames();
+    for mark in [disk.mark.read(), Vec::new()] {
         let copy = disk.copy();
-        copy.files.overwrite(3, offset, &[0; 32]).unwrap();
+        copy.files.remove(4);
+        copy.mark.write(&mark).unwrap();
+
+        assert_eq!(contents(&copy.open(OPTIONS).unwrap()), contents(&engine));
+        assert_eq!(copy.files.list(), disk.files.list());
+    }
+}
+
+#[test]
+fn missing_end_behind_a_full_segment_is_corruption_without_a_mark() {
+    let copy = disk_with_frames().0.copy();
+    copy.files.remove(3);
+    copy.files.remove(4);
+    copy.mark.write(b"not a valid mark").unwrap();
+    assert!(is_corrupt(&copy));
+}
+
+#[test]
+fn zeroed_frame_is_corruption_unless_it_is_the_last_and_beyond_the_mark() {
+    let (disk, engine) = disk_with_frames();
+    let earlier_mark = disk.mark.read();
+    append(&engine, 20, record(20)).unwrap();
+    let zeroed = |offset, len, mark: &[u8]| {
+        let copy = disk.copy();
+        copy.files.overwrite(3, offset, &vec![0; len]).unwrap();
+        copy.mark.write(mark).unwrap();
         copy
     };
 
-    assert!(is_corrupt(&zeroed(512)) && is_corrupt(&zeroed(512 + 64)));
-    for offset in [768, 768 + 64] {
-        let engine = zeroed(offset).open(OPTIONS).unwrap();
-        assert_eq!(contents(&engine).unwrap().len(), 19);
+    for (offset, len) in [(768, 32), (768 + 64, 32), (768, 512)] {
+        assert!(is_corrupt(&zeroed(offset, len, &earlier_mark)));
+    }
+    for offset in [1024, 1024 + 64] {
+        assert!(is_corrupt(&zeroed(offset, 32, &disk.mark.read())));
+        let engine = zeroed(offset, 32, &earlier_mark).open(OPTIONS).unwrap();
+        assert_eq!(contents(&engine).unwrap().len(), 20);
     }
 }
 
 #[test]
-fn garbled_last_frame_is_discarded_only_on_request_even_if_it_has_zeros() {
+fn garbled_last_frame_is_corruption_even_if_it_has_zeros_and_no_mark() {
     let (disk, engine) = disk_with_frames();
     append(&engine, 20, vec![0; 150]).unwrap();
     let copy = disk.copy();
     copy.files.corrupt(3, 1024 + 40);
+    copy.mark.write(&[]).unwrap();
 
-    let error = copy.open(OPTIONS).err();
-    assert!(matches!(error, Some(StorageError::Torn { at: 1024, .. })));
-    let options = JournalOptions {
-        accept_torn_frame: true,
-        ..OPTIONS
-    };
-    assert_eq!(contents(&copy.open(options).unwrap()).unwrap().len(), 20);
+    assert!(is_corrupt(&copy));
 }
 
 #[test]

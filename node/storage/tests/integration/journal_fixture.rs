@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use meridian_storage::{
-    BugSwitch, Engine, FileBackend, InjectedJournalBugs, JournalEngine, JournalOptions,
-    MemoryEngine, MemoryFiles, Read, RecordLayout, StorageError, Tables, prefix_end,
+    BugSwitch, Engine, FileBackend, InjectedJournalBugs, JournalEngine, JournalOptions, MarkFile,
+    MemoryEngine, MemoryFiles, MemoryMark, Read, RecordLayout, StorageError, Tables, prefix_end,
 };
 
 pub(crate) const SECTOR_BYTES: usize = 32;
@@ -26,7 +26,6 @@ pub(crate) const OPTIONS: JournalOptions = JournalOptions {
     segment_bytes: 2 << 10,
     budget_bytes: 8 << 10,
     stream_records_max: 200,
-    accept_torn_frame: false,
     injected_bugs: InjectedJournalBugs {
         insert_before_sync: BugSwitch::OFF,
         delete_before_flush: BugSwitch::OFF,
@@ -36,6 +35,8 @@ pub(crate) const OPTIONS: JournalOptions = JournalOptions {
         replay_skips_deletions: BugSwitch::OFF,
         view_without_pending: BugSwitch::OFF,
         damage_is_torn_tail: BugSwitch::OFF,
+        ignore_sync_mark: BugSwitch::OFF,
+        trust_page_cache: BugSwitch::OFF,
     },
 };
 
@@ -70,7 +71,11 @@ pub(crate) fn open_journal(
     files: Arc<MemoryFiles>,
     options: JournalOptions,
 ) -> Result<JournalEngine, StorageError> {
-    let engine = JournalEngine::open(tables, files, options)?;
+    let mark = Arc::new(MemoryMark::default());
+    activate(JournalEngine::open(tables, files, mark, options)?)
+}
+
+fn activate(engine: JournalEngine) -> Result<JournalEngine, StorageError> {
     if !engine.is_active() {
         engine.enable_journal();
         maintain(&engine, false)?;
@@ -83,11 +88,18 @@ pub(crate) fn open_journal(
 pub(crate) struct JournalDisk {
     pub(crate) tables: Arc<MemoryEngine>,
     pub(crate) files: Arc<MemoryFiles>,
+    pub(crate) mark: Arc<MemoryMark>,
 }
 
 impl JournalDisk {
     pub(crate) fn open(&self, options: JournalOptions) -> Result<JournalEngine, StorageError> {
-        open_journal(self.tables.clone(), self.files.clone(), options)
+        activate(self.reopen(options)?)
+    }
+
+    /// Opens the store, with or without a journal.
+    pub(crate) fn reopen(&self, options: JournalOptions) -> Result<JournalEngine, StorageError> {
+        let (tables, files) = (self.tables.clone(), self.files.clone());
+        JournalEngine::open(tables, files, self.mark.clone(), options)
     }
 
     /// Returns a disk with the same files, and with what the tables have flushed.
@@ -101,7 +113,13 @@ impl JournalDisk {
             files.sync(number).unwrap();
         }
         let tables = Arc::new(self.tables.durable_copy());
-        Self { tables, files }
+        let mark = Arc::new(MemoryMark::default());
+        mark.write(&self.mark.read()).unwrap();
+        Self {
+            tables,
+            files,
+            mark,
+        }
     }
 
     pub(crate) fn journal_bytes(&self) -> u64 {
