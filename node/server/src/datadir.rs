@@ -20,7 +20,9 @@ use std::time::{Duration, Instant};
 
 use meridian_core::ids::NodeId;
 use meridian_core::log::{streams, value_locator};
-use meridian_storage::{DiskEngine, RecordLayout, RocksOptions, StorageError, create_dir_durably};
+use meridian_storage::{
+    DiskEngine, RecordLayout, RocksOptions, StorageError, create_dir_durably, write_atomically,
+};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
@@ -233,16 +235,6 @@ pub fn open_store(path: &Path, options: &RocksOptions) -> Result<DiskEngine, Sto
 /// Returns whether a node has been started on the data directory at `path`.
 pub fn is_initialized(path: &Path) -> bool {
     path.join("FORMAT").exists()
-}
-
-/// Replaces a file atomically and durably, so that a power loss cannot leave a partial file.
-pub fn write_atomically(path: &Path, contents: &[u8]) -> io::Result<()> {
-    let temp_path = path.with_extension("next");
-    let mut file = File::create(&temp_path)?;
-    file.write_all(contents)?;
-    file.sync_all()?;
-    fs::rename(&temp_path, path)?;
-    File::open(path.parent().unwrap_or(path))?.sync_all()
 }
 
 fn lock_dir(dir: &Path, timeout: Duration) -> Result<File, DataDirError> {

@@ -1,7 +1,7 @@
-//! Crash-safe creation of directories.
+//! Crash-safe creation of directories and files.
 
 use std::fs::{self, File};
-use std::io::{self, ErrorKind};
+use std::io::{self, ErrorKind, Write as _};
 use std::path::Path;
 
 /// Creates a directory and any missing ancestors, so that they survive a crash.
@@ -21,4 +21,14 @@ pub fn create_dir_durably(path: &Path) -> io::Result<()> {
         Err(error) if error.kind() != ErrorKind::AlreadyExists || !path.is_dir() => Err(error),
         Ok(()) | Err(_) => File::open(parent)?.sync_all(),
     }
+}
+
+/// Replaces a file atomically and durably, so that a power loss cannot leave a partial file.
+pub fn write_atomically(path: &Path, contents: &[u8]) -> io::Result<()> {
+    let temp_path = path.with_extension("next");
+    let mut file = File::create(&temp_path)?;
+    file.write_all(contents)?;
+    file.sync_all()?;
+    fs::rename(&temp_path, path)?;
+    File::open(path.parent().unwrap_or(path))?.sync_all()
 }

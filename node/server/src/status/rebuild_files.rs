@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 
 use super::scrub::STATE_FILE;
-use crate::datadir::write_atomically;
+use meridian_storage::write_atomically;
 
 const DAMAGED: &str = "DAMAGED";
 const GRANTED: &str = "REBUILD";

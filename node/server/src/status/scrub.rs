@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
-use crate::datadir::write_atomically;
+use meridian_storage::write_atomically;
 
 /// The name of the state file in the data directory.
 pub(crate) const STATE_FILE: &str = "scrub.json";

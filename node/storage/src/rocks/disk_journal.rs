@@ -35,7 +35,7 @@ const BUFFER_BYTES_PER_STREAM_RECORD: u64 = 11;
 /// A buffered batch that no synced one follows is durable within twice this time.
 const MAINTENANCE_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The sync mark becomes durable in one of this many rounds, so a power loss sets it back by about a second.
+/// The sync mark and the manifest's copy are made durable in one of this many rounds, which is once a second.
 const CHECK_ROUNDS: u32 = 4;
 
 /// Opens the journal above `tables`, and starts its thread, which syncs the journal when it stops.
@@ -60,9 +60,9 @@ pub(super) fn open(
         injected_bugs: InjectedJournalBugs::default(),
     };
     let files = Arc::new(DiskFiles::for_journal(path, segment_bytes));
-    let mark = Arc::new(DiskMark::new(path));
+    let (mark, tables) = (Arc::new(DiskMark::new(path)), Arc::new(tables));
     let journal = Arc::new(JournalEngine::open(
-        Arc::new(tables),
+        Arc::clone(&tables) as _,
         Arc::clone(&files) as _,
         Arc::clone(&mark) as _,
         journal_options,
@@ -78,13 +78,15 @@ pub(super) fn open(
         let mut measure_failures = FailureLog::new("measuring the free disk space");
         let mut failures = FailureLog::new("maintaining the journal");
         let mut mark_failures = FailureLog::new("syncing the journal's mark");
+        let mut copy_failures = FailureLog::new("copying the manifest");
         let mut is_check_due = (0..CHECK_ROUNDS).map(|round| round == 0).cycle();
         while !wait_for_stop(MAINTENANCE_INTERVAL) {
             let disk = measure_failures.check(FreeSpace::measure(&path));
             let is_low_on_space = disk.is_some_and(|disk| disk.is_low(reserve_bytes));
             failures.check(maintained.maintain(is_low_on_space, &prepare));
-            if is_check_due.next() == Some(true) {
+            if is_check_due.next() == Some(true) && maintained.is_active() {
                 mark_failures.check(mark.sync());
+                copy_failures.check(tables.inner.manifest_copy.update());
             }
         }
 

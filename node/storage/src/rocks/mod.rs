@@ -24,6 +24,7 @@ mod disk_journal;
 mod disk_mark;
 mod errors;
 mod free_space;
+mod manifest_copy;
 mod new_table;
 mod options;
 mod read_threads;
@@ -58,6 +59,7 @@ use column_family::ColumnFamilyId;
 use deleted_ranges::DeletedRanges;
 use deletion_probes::DeletionProbes;
 use free_space::SpaceBudget;
+use manifest_copy::ManifestCopy;
 use reclaim_space::SpaceReclaimer;
 use scan::ScanDirection;
 use slow_ranges::SlowRanges;
@@ -98,6 +100,7 @@ struct SharedDb {
     /// a torn tail.
     synced_to: AtomicU64,
     space: SpaceBudget,
+    manifest_copy: ManifestCopy,
     deleted_ranges: DeletedRanges,
     slow_ranges: SlowRanges,
     deletion_probes: DeletionProbes,
@@ -143,6 +146,7 @@ impl RocksEngine {
             cache,
             cache_bytes,
             space: SpaceBudget::new(path, options.reserve_bytes, free_space::AMPLIFICATION),
+            manifest_copy: ManifestCopy::new(path),
             deleted_ranges: DeletedRanges::default(),
             slow_ranges: SlowRanges::default(),
             deletion_probes: DeletionProbes::default(),
@@ -272,7 +276,15 @@ impl SharedDb {
         self.check_poison()?;
         let [state, log] = ColumnFamilyId::ALL.map(|family| self.family_handle(family));
         let families = [state?, log?];
-        self.poison_on_error(self.db.flush_cfs_opt(&families, &FlushOptions::default()))
+        self.poison_on_error(self.db.flush_cfs_opt(&families, &FlushOptions::default()))?;
+        self.copy_manifest()
+    }
+
+    /// Adds the edit of a flush or an ingestion to the manifest's copy. A failure poisons the engine, because
+    /// the change is visible but not safe.
+    fn copy_manifest(&self) -> Result<(), StorageError> {
+        let copied = self.manifest_copy.update();
+        copied.inspect_err(|_| self.poisoned.store(true, Ordering::Release))
     }
 
     /// Converts the result of a RocksDB write. A failure has an unknown outcome, so it poisons the

@@ -112,7 +112,10 @@ impl NewTable for SstTable {
         match db.db.ingest_external_file_cf_opts(family, &options, files) {
             // A write buffer has changes in the table's range.
             Err(error) if !may_stall && error.kind() == ErrorKind::InvalidArgument => Ok(false),
-            result => db.poison_on_error(result).map(|()| true),
+            result => {
+                db.poison_on_error(result)?;
+                db.copy_manifest().map(|()| true)
+            }
         }
     }
 

@@ -1,4 +1,4 @@
-//! Opens a RocksDB directory: locks it, verifies and repairs its WAL, and checks its format.
+//! Opens a RocksDB directory: locks it, repairs its manifest and its WAL, and checks its format.
 //!
 //! After a crash, the WAL may end in the middle of a write, or a write in the middle may be
 //! missing. The `wal` module repairs this first: either the remaining WAL is intact, or opening
@@ -11,14 +11,14 @@ use std::path::Path;
 use rocksdb::{Cache, DBRecoveryMode};
 
 use super::free_space::FreeSpace;
-use super::{Db, errors, options, wal};
+use super::{Db, errors, manifest_copy, options, wal};
 use crate::{RocksOptions, StorageError};
 
 /// The file that stays locked for the lifetime of the engine. RocksDB has its own lock, but takes
 /// it only after the WAL has been repaired.
 const LOCK_FILE: &str = "ENGINE_LOCK";
 /// The file in which RocksDB names its latest manifest. Every directory with data has this file.
-const CURRENT_FILE: &str = "CURRENT";
+pub(super) const CURRENT_FILE: &str = "CURRENT";
 
 /// Opens the database, and returns it with its options and the locked file that guards its directory.
 pub(super) fn open(
@@ -29,6 +29,7 @@ pub(super) fn open(
     crate::create_dir_durably(path).map_err(|error| errors::from_io("create", path, &error))?;
     let lock = lock_dir(path)?;
     let options = &options.scaled_to_disk(FreeSpace::measure(path)?.total_bytes);
+    manifest_copy::repair_manifest(path)?;
     if path.join(CURRENT_FILE).exists() {
         wal::repair(path, options.accept_torn_log)?;
         check_families(path)?;

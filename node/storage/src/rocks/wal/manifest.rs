@@ -15,10 +15,9 @@
 
 use std::path::{Path, PathBuf};
 
-use super::records::{is_end, is_torn, parse_record};
+use super::records::{has_record_after, is_end, is_torn, parse_record};
 use super::{WalPosition, as_u64, read_file, truncate_file};
 use crate::StorageError;
-use crate::rocks::errors;
 
 /// The tag of the manifest field that names the oldest live WAL file. All earlier WAL files are
 /// obsolete.
@@ -54,9 +53,8 @@ impl ManifestWalState {
     /// Reads the manifest that RocksDB's `CURRENT` file names. Modifies no file.
     pub(super) fn read(dir: &Path) -> Result<Self, StorageError> {
         let current = dir.join("CURRENT");
-        let name = std::fs::read_to_string(&current)
-            .map_err(|error| errors::from_io("read", &current, &error))?;
-        let path = dir.join(name.trim_end());
+        let name = read_file(&current)?;
+        let path = dir.join(String::from_utf8_lossy(&name).trim_end());
         let file = read_file(&path)?;
         let mut manifest = Self::default();
         let mut offset = 0;
@@ -67,8 +65,7 @@ impl ManifestWalState {
                     offset = edit.end;
                 }
                 Err(fault_offset) => {
-                    let is_last =
-                        (offset + 1..file.len()).all(|offset| parse_record(&file, offset).is_err());
+                    let is_last = !has_record_after(&file, offset);
                     manifest.end = if is_last && is_torn(&file, fault_offset) {
                         ManifestEnd::Torn(as_u64(offset))
                     } else {

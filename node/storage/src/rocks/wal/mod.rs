@@ -26,6 +26,7 @@ use manifest::ManifestWalState;
 use verify::{WalFaultCause, WalScan};
 
 pub(super) use batch::{SYNC_MARK_OVERHEAD_BYTES, sync_mark};
+pub(super) use records::{BLOCK_BYTES, has_record_after, valid_end};
 
 /// A position in the WAL: the file number and the byte offset in that file.
 type WalPosition = (u64, u64);

@@ -12,7 +12,7 @@
 //! are treated as corruption.
 
 /// The size of the blocks into which RocksDB divides a WAL file or manifest.
-const BLOCK_BYTES: usize = 32 << 10;
+pub(in crate::rocks) const BLOCK_BYTES: usize = 32 << 10;
 /// The size of the header of a fragment (the part of a record that lies in one block).
 const HEADER_BYTES: usize = 7;
 /// The smallest unit that a disk writes atomically. After a power loss, each sector has either its
@@ -79,6 +79,19 @@ pub(super) fn parse_record(file: &[u8], offset: usize) -> Result<WalRecord, usiz
         fragment_offset = next_header_offset(fragment.end);
         is_first = false;
     }
+}
+
+/// Returns the end of the valid records that follow `offset` without a gap.
+pub(in crate::rocks) fn valid_end(file: &[u8], mut offset: usize) -> usize {
+    while let Ok(record) = parse_record(file, offset) {
+        offset = record.end;
+    }
+    offset
+}
+
+/// Returns `true` if a valid record begins after `offset`.
+pub(in crate::rocks) fn has_record_after(file: &[u8], offset: usize) -> bool {
+    (offset + 1..file.len()).any(|offset| parse_record(file, offset).is_ok())
 }
 
 /// Returns `true` if a crash can explain the invalid fragment at `offset`.
