@@ -108,7 +108,9 @@ impl JournalEngine {
             files.create(last + 1)?;
         }
         sync_mark::store(&*self.mark, last_frame)?;
-        self.tables.flush()?;
+        if self.can_flush(0)? {
+            self.tables.flush()?;
+        }
         for (number, _) in retired {
             files.remove(number);
         }

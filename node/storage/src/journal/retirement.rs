@@ -82,6 +82,11 @@ impl JournalEngine {
         // Writes continue meanwhile, so the segments that they fill are left for the next call.
         let end = self.inserted.lock().progress.segment;
         while let Some(segment) = self.next_to_retire(end, retires_all) {
+            let live_bytes = self.inserted.lock().usage.live_bytes(segment.number);
+            if !self.can_flush(live_bytes)? {
+                break;
+            }
+
             self.retire_oldest(&segment)?;
             retirement.unflushed.push(segment);
             if retirement.unflushed.len() >= SEGMENTS_PER_FLUSH {
@@ -89,6 +94,14 @@ impl JournalEngine {
             }
         }
         Ok(())
+    }
+
+    /// Returns whether the disk has space to flush the tables, after `more_bytes` were moved there.
+    pub(super) fn can_flush(&self, more_bytes: u64) -> Result<bool, StorageError> {
+        match self.tables.admit_flush(more_bytes) {
+            Err(StorageError::DiskFull { .. }) => Ok(false),
+            admitted => admitted.map(|()| true),
+        }
     }
 
     fn next_to_retire(&self, end: u32, retires_all: bool) -> Option<Arc<Segment>> {
@@ -147,7 +160,7 @@ impl JournalEngine {
         may_flush: bool,
     ) -> Result<(), StorageError> {
         let bugs = self.shared.options.injected_bugs;
-        if may_flush && !retirement.unflushed.is_empty() {
+        if may_flush && !retirement.unflushed.is_empty() && self.can_flush(0)? {
             if !bugs.delete_before_flush.is_on() {
                 self.tables.flush()?;
             }

@@ -17,6 +17,10 @@ pub trait Tables: Engine {
     /// calls since the last flush.
     fn insert(&self, ops: &[&Op]) -> Result<(), StorageError>;
 
+    /// Returns [`StorageError::DiskFull`] unless the disk has space to flush the inserted changes, and
+    /// `more_bytes` of further ones. A flush that runs out of space stops the engine.
+    fn admit_flush(&self, more_bytes: u64) -> Result<(), StorageError>;
+
     /// Makes all inserted changes durable.
     fn flush(&self) -> Result<(), StorageError>;
 

@@ -219,6 +219,10 @@ impl Tables for MemoryEngine {
         self.write_disk().write(ops, Durability::Buffered)
     }
 
+    fn admit_flush(&self, _more_bytes: u64) -> Result<(), StorageError> {
+        self.read_disk().check_space()
+    }
+
     fn flush(&self) -> Result<(), StorageError> {
         self.write_disk().write(&[], Durability::Synced)
     }

@@ -74,7 +74,14 @@ impl SimulatedDisk {
         if let Some(error) = self.fail_next_write.take_if(is_full) {
             return Err(error);
         }
-        if self.full && !batch.is_empty() {
+        if batch.is_empty() {
+            return Ok(());
+        }
+        self.check_space()
+    }
+
+    pub(super) const fn check_space(&self) -> Result<(), StorageError> {
+        if self.full {
             return Err(StorageError::DiskFull {
                 free_bytes: 0,
                 reserve_bytes: RESERVE_BYTES,

@@ -158,6 +158,13 @@ impl SpaceBudget {
         Ok(())
     }
 
+    /// Returns `DiskFull` unless a flush of `bytes` leaves the last part of the reserve free.
+    pub(super) fn check_flush(&self, bytes: u64) -> Result<(), StorageError> {
+        let disk = FreeSpace::measure(&self.path)?;
+        let last_bytes = disk.effective_reserve(self.reserve_bytes) / LAST_RESERVE_DIVISOR;
+        grant_credit(disk, last_bytes, 1, bytes).map(drop)
+    }
+
     /// Returns the `DiskFull` error for a write that the operating system rejected for lack of
     /// space.
     pub(super) fn disk_full_error(&self) -> StorageError {

@@ -2,7 +2,10 @@
 
 use std::sync::Arc;
 
+use rocksdb::properties::CUR_SIZE_ALL_MEM_TABLES;
+
 use super::RocksEngine;
+use super::column_family::ColumnFamilyId;
 use super::new_table::SstTable;
 use crate::{Batch, NewTable, Op, StorageError, Tables};
 
@@ -19,6 +22,14 @@ impl Tables for RocksEngine {
         inner.poison_on_error(inner.db.write_opt(encoded, &inner.unlogged_write))?;
         inner.record_deletions(ops.iter().copied());
         Ok(())
+    }
+
+    fn admit_flush(&self, more_bytes: u64) -> Result<(), StorageError> {
+        let mut bytes = more_bytes;
+        for family in ColumnFamilyId::ALL {
+            bytes += self.inner.int_property(family, CUR_SIZE_ALL_MEM_TABLES)?;
+        }
+        self.inner.space.check_flush(bytes)
     }
 
     fn flush(&self) -> Result<(), StorageError> {

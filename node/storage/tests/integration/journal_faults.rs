@@ -216,6 +216,21 @@ fn full_disk_rejects_new_batches_and_still_stores_the_accepted_ones() {
 }
 
 #[test]
+fn segments_are_retired_only_once_the_disk_has_space_for_a_flush() {
+    let (disk, engine) = disk_with_frames();
+    let segments = disk.files.list().unwrap();
+    disk.tables.fill_disk(true);
+
+    (0..2).for_each(|_| maintain(&engine, true).unwrap());
+    assert_eq!(disk.files.list().unwrap(), segments);
+    assert_eq!(contents(&*disk.tables).unwrap().len(), 0);
+
+    disk.tables.fill_disk(false);
+    maintain(&engine, true).unwrap();
+    assert_eq!(disk.files.list().unwrap(), [(3, 1024), (4, 0)]);
+}
+
+#[test]
 fn failed_fsync_poisons_the_engine_and_its_views() {
     let (disk, engine) = disk_with_frames();
     let view = engine.view().unwrap();
