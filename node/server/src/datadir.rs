@@ -14,7 +14,7 @@
 //! before the store is opened.
 
 use std::fs::{self, File, OpenOptions, TryLockError};
-use std::io::{self, Write as _};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -98,6 +98,7 @@ struct DataDirOwner {
 #[derive(Debug)]
 pub struct DataDir {
     path: PathBuf,
+    owner: DataDirOwner,
     _lock: File,
 }
 
@@ -113,8 +114,14 @@ impl DataDir {
     ) -> Result<Self, DataDirError> {
         create_dir_durably(path).map_err(|source| io_error("create", path, source))?;
         let lock = lock_dir(path, timeout)?;
-        let dir = Self {
+        let mut dir = Self {
             path: path.to_owned(),
+            owner: DataDirOwner {
+                cluster: cluster.to_owned(),
+                node_id: node.0,
+                node: name.to_owned(),
+                store: random_store_id(path)?,
+            },
             _lock: lock,
         };
         match dir.read_format()? {
@@ -124,10 +131,20 @@ impl DataDir {
                     found,
                 });
             }
-            Some(_) => dir.check_identity(cluster, node, name)?,
-            None => dir.initialize(cluster, node, name)?,
+            Some(_) => dir.owner = dir.check_owner()?,
+            None => dir.write_files()?,
         }
         Ok(dir)
+    }
+
+    /// Writes `node.toml` and `FORMAT` again if the next start would reject them.
+    pub(crate) fn repair(&self) -> Result<(), DataDirError> {
+        let has_format = matches!(self.read_format(), Ok(Some(..=FORMAT)));
+        if has_format && self.check_owner().is_ok() {
+            return Ok(());
+        }
+        tracing::error!("repairing the files node.toml and FORMAT; the disk may be failing");
+        self.write_files()
     }
 
     /// Returns the directory of the storage engine.
@@ -155,17 +172,23 @@ impl DataDir {
         }
     }
 
-    fn check_identity(&self, cluster: &str, node: NodeId, name: &str) -> Result<(), DataDirError> {
-        let path = self.path.join("node.toml");
+    /// Returns the recorded owner, if that is this node.
+    fn check_owner(&self) -> Result<DataDirOwner, DataDirError> {
+        let (path, own) = (self.path.join("node.toml"), &self.owner);
         let text = fs::read_to_string(&path).map_err(|source| io_error("read", &path, source))?;
-        let identity: DataDirOwner =
-            toml::from_str(&text).map_err(|error| DataDirError::Damaged {
-                path,
-                detail: error.to_string(),
-            })?;
-        self.check_field("cluster", identity.cluster, cluster.to_owned())?;
-        self.check_field("node id", identity.node_id.to_string(), node.to_string())?;
-        self.check_field("node", identity.node, name.to_owned())
+        let found: DataDirOwner = toml::from_str(&text).map_err(|error| DataDirError::Damaged {
+            path,
+            detail: error.to_string(),
+        })?;
+
+        self.check_field("cluster", found.cluster.clone(), own.cluster.clone())?;
+        self.check_field(
+            "node id",
+            found.node_id.to_string(),
+            own.node_id.to_string(),
+        )?;
+        self.check_field("node", found.node.clone(), own.node.clone())?;
+        Ok(found)
     }
 
     fn check_field(
@@ -185,40 +208,29 @@ impl DataDir {
         })
     }
 
-    fn initialize(&self, cluster: &str, node: NodeId, name: &str) -> Result<(), DataDirError> {
-        let mut store = [0; 16];
-        getrandom::fill(&mut store).map_err(|error| {
-            io_error(
-                "encode the node identity for",
-                &self.path,
-                io::Error::other(error.to_string()),
-            )
-        })?;
-        let identity = DataDirOwner {
-            cluster: cluster.to_owned(),
-            node_id: node.0,
-            node: name.to_owned(),
-            store: format!("{:032x}", u128::from_be_bytes(store)),
-        };
-        let text = toml::to_string(&identity).map_err(|error| DataDirError::Damaged {
+    fn write_files(&self) -> Result<(), DataDirError> {
+        let owner = toml::to_string(&self.owner).map_err(|error| DataDirError::Damaged {
             path: self.path.clone(),
             detail: error.to_string(),
         })?;
-        self.write_file("node.toml", &text)?;
-        self.write_file("FORMAT", &format!("{INITIAL_FORMAT}\n"))?;
-        let sync = File::open(&self.path).and_then(|dir| dir.sync_all());
-        sync.map_err(|source| io_error("sync", &self.path, source))
-    }
+        let has_journal = self.store_dir().join("journal").exists();
+        let format = if has_journal { FORMAT } else { INITIAL_FORMAT };
 
-    fn write_file(&self, name: &str, text: &str) -> Result<(), DataDirError> {
-        let path = self.path.join(name);
-        let write = || {
-            let mut file = File::create(&path)?;
-            file.write_all(text.as_bytes())?;
-            file.sync_all()
-        };
-        write().map_err(|source| io_error("write", &path, source))
+        for (name, text) in [("node.toml", owner), ("FORMAT", format!("{format}\n"))] {
+            let path = self.path.join(name);
+            write_atomically(&path, text.as_bytes())
+                .map_err(|source| io_error("write", &path, source))?;
+        }
+        Ok(())
     }
+}
+
+fn random_store_id(path: &Path) -> Result<String, DataDirError> {
+    let mut id = [0; 16];
+    let failed = |error: getrandom::Error| io::Error::other(error.to_string());
+    getrandom::fill(&mut id)
+        .map_err(|error| io_error("generate an id for", path, failed(error)))?;
+    Ok(format!("{:032x}", u128::from_be_bytes(id)))
 }
 
 /// Opens the store of the data directory at `path`.
@@ -334,6 +346,24 @@ mod tests {
                 .unwrap_err()
                 .contains("FORMAT is damaged")
         );
+    }
+
+    #[test]
+    fn files_that_are_damaged_under_a_running_node_are_written_again() {
+        let dir = tempfile::tempdir().unwrap();
+        let running = open(dir.path(), "demo", 1, "n1").unwrap();
+        let owner = fs::read_to_string(dir.path().join("node.toml")).unwrap();
+        fs::create_dir_all(dir.path().join("store/journal")).unwrap();
+
+        for name in ["node.toml", "FORMAT"] {
+            fs::write(dir.path().join(name), "9").unwrap();
+            running.repair().unwrap();
+            assert_eq!(
+                fs::read_to_string(dir.path().join("node.toml")).unwrap(),
+                owner
+            );
+            assert_eq!(running.read_format().unwrap(), Some(FORMAT));
+        }
     }
 
     #[test]

@@ -26,7 +26,8 @@ use std::{fs, io};
 
 use meridian_node_server::config::{Args, ConfigError, JoinConfig, ValidatedClusterFile};
 use meridian_node_server::convert::cluster_file::format_cluster_file;
-use meridian_node_server::datadir::{is_initialized, write_atomically};
+use meridian_node_server::datadir::is_initialized;
+use meridian_storage::write_atomically;
 use meridian_node_server::links::connect_to;
 use meridian_proto::peer::v1::peer_client::PeerClient;
 use meridian_proto::peer::v1::{JoinRequest, JoinResponse};

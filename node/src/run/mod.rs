@@ -201,13 +201,13 @@ async fn serve(config: NodeConfig) -> Result<AfterStop, RunError> {
         .memory
         .log(&config.store, &config.bounds, config.core_threads);
     let tls = NodeTls::open(&config)?;
-    let dir = DataDir::open(
+    let dir = Arc::new(DataDir::open(
         &config.data,
         &config.cluster.cluster,
         config.node.id,
         &config.node.name,
         LOCK_TIMEOUT,
-    )?;
+    )?);
     let mut config = damage_recovery::prepare(config)?;
     let max_connections = fd_budget::allocate(config.cluster.nodes.len());
     config.store.tables_open_max = max_connections.tables;
@@ -236,7 +236,7 @@ async fn serve(config: NodeConfig) -> Result<AfterStop, RunError> {
 /// Runs the node on its open store until it shuts down.
 async fn serve_store(
     config: &NodeConfig,
-    dir: &DataDir,
+    dir: &Arc<DataDir>,
     engine: &Arc<dyn Engine>,
     tls: &Arc<NodeTls>,
     max_connections: ConnectionLimits,
@@ -271,7 +271,7 @@ async fn serve_store(
         node.catch_ups.clone(),
     );
     let health_task = readiness::announce(config, &node.calls, tls, &servers);
-    let scrub = meridian_node_server::scrub::spawn(config.scrub, &node.calls, &node.engine);
+    let scrub = meridian_node_server::scrub::spawn(config.scrub, &node.calls, &node.engine, dir);
     let rebuild =
         meridian_node_server::rebuild::spawn(config.scrub.rebuild, &node.calls, &node.engine);
     let reason = shutdown_signals

@@ -124,6 +124,15 @@ pub trait Engine: Read + Send + Sync + 'static {
     /// Empties the engine's cache, so that later reads verify the checksums of the files again.
     fn clear_cache(&self) {}
 
+    /// Runs one step of a check of all that opening the store needs, and that a scan of its records does not
+    /// read. `from` is 0, or the previous step's [`FileCheck::next`]. Damage is repaired if no record is lost.
+    ///
+    /// # Errors
+    /// Returns [`StorageError::Corruption`] or [`StorageError::MissingValueFiles`] if damage remains.
+    fn verify_files(&self, _from: u32) -> Result<FileCheck, StorageError> {
+        Ok(FileCheck::default())
+    }
+
     /// Describes the first checksum error that any read or write has found outside the value log.
     /// Unlike a damaged value, such damage cannot be repaired by overwriting a record.
     fn table_damage(&self) -> Option<String> {
@@ -173,6 +182,17 @@ pub trait Engine: Read + Send + Sync + 'static {
     fn damaged_records(&self) -> Result<Vec<DamagedRecord>, StorageError> {
         Ok(Vec::new())
     }
+}
+
+/// The result of one step of [`Engine::verify_files`].
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct FileCheck {
+    /// The next step, or `None` after the last.
+    pub next: Option<u32>,
+    /// The bytes that the step has read.
+    pub bytes: u64,
+    /// The damage that the step has repaired.
+    pub repaired: Option<String>,
 }
 
 /// The measurements of an engine. The counts start when it is opened.

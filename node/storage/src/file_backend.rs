@@ -32,6 +32,16 @@ pub trait FileBackend: Send + Sync + 'static {
     /// Fills `into` with the bytes at `offset`. A short read is an error.
     fn read(&self, number: u32, offset: u64, into: &mut [u8]) -> Result<(), StorageError>;
 
+    /// Like [`FileBackend::read`] from the start of a file, but sees what a start after a reboot would.
+    fn read_uncached(&self, number: u32, into: &mut [u8]) -> Result<(), StorageError> {
+        self.read(number, 0, into)
+    }
+
+    /// Fails unless this process may create files, and write all that exist.
+    fn check_writable(&self) -> Result<(), StorageError> {
+        Ok(())
+    }
+
     /// Removes a file if it exists. If that fails, the implementation reports the error itself, and
     /// the file is garbage-collected after the next restart.
     fn remove(&self, number: u32);

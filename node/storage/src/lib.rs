@@ -47,7 +47,9 @@ pub use batch::{Batch, Op};
 pub use bug_switch::BugSwitch;
 pub use damage_tolerant_read::TolerantRead;
 pub use directory::{create_dir_durably, write_atomically};
-pub use engine::{Durability, Engine, EngineStats, PartialScanCallback, Read, ScanCallback, View};
+pub use engine::{
+    Durability, Engine, EngineStats, FileCheck, PartialScanCallback, Read, ScanCallback, View,
+};
 pub use error::StorageError;
 pub use file_backend::FileBackend;
 pub use journal::{InjectedJournalBugs, JournalEngine, JournalOptions, MarkFile, Tables};

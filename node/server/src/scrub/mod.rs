@@ -1,11 +1,11 @@
 //! The background scrub, which verifies the checksums of this node's store and compares its replicas
 //! with those on other nodes.
 //!
-//! A pass first reads the whole store, and then compares each shard (`replicas`). Both work in small
-//! slices on a blocking thread, with pauses that keep the rate limit. The position is saved in the
+//! A pass reads all records of the store, then the other files that a start needs, and then compares each
+//! shard (`replicas`). It works in small slices on a blocking thread, with pauses that keep the rate limit. The position is saved in the
 //! data directory (`status::scrub`), so a restart does not start the pass again.
 //!
-//! The scrub only reports. `rebuild` repairs.
+//! The scrub repairs only files whose contents the running node still has. `rebuild` repairs the rest.
 
 mod replicas;
 
@@ -19,6 +19,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::config::ScrubConfig;
 use crate::core_client::CoreClient;
+use crate::datadir::{DataDir, DataDirError};
 use crate::status::scrub::ScrubPosition;
 use crate::support::task::{AbortOnDrop, read_blocking};
 
@@ -34,6 +35,7 @@ const SAVE_INTERVAL: Duration = Duration::from_secs(10);
 struct Scrubber {
     calls: Arc<CoreClient>,
     engine: Arc<dyn Engine>,
+    dir: Arc<DataDir>,
     config: ScrubConfig,
 }
 
@@ -42,12 +44,14 @@ pub fn spawn(
     config: ScrubConfig,
     calls: &Arc<CoreClient>,
     engine: &Arc<dyn Engine>,
+    dir: &Arc<DataDir>,
 ) -> AbortOnDrop {
     let (calls, engine) = (Arc::clone(calls), Arc::clone(engine));
     AbortOnDrop(tokio::spawn(
         Scrubber {
             calls,
             engine,
+            dir: Arc::clone(dir),
             config,
         }
         .run(),
@@ -77,10 +81,35 @@ impl Scrubber {
                 tracker.save().await;
                 saved_at = Instant::now();
             }
-            let pause =
-                Duration::from_micros(bytes.saturating_mul(1_000_000) / self.config.bytes_per_s);
-            sleep(pause.saturating_sub(started.elapsed())).await;
+            self.keep_rate(started, bytes).await;
         }
+    }
+
+    /// Pauses after `bytes` were read since `started`.
+    async fn keep_rate(&self, started: Instant, bytes: u64) {
+        let pause =
+            Duration::from_micros(bytes.saturating_mul(1_000_000) / self.config.bytes_per_s);
+        sleep(pause.saturating_sub(started.elapsed())).await;
+    }
+
+    /// Checks that the node could start again.
+    async fn verify_files(&self) -> Result<(), StorageError> {
+        let mut next = Some(0);
+        while let Some(from) = next {
+            let (engine, started) = (Arc::clone(&self.engine), Instant::now());
+            let check = read_blocking(move || engine.verify_files(from)).await?;
+            if let Some(damage) = check.repaired {
+                tracing::error!(damage, "repaired the store; the disk may be failing");
+            }
+            next = check.next;
+            self.keep_rate(started, check.bytes).await;
+        }
+
+        let dir = Arc::clone(&self.dir);
+        let failed = |error: DataDirError| StorageError::Io {
+            detail: error.to_string(),
+        };
+        read_blocking(move || dir.repair().map_err(failed)).await
     }
 
     /// Checks one slice. Returns the next position, or `None` at the end of the pass, and the bytes read.
@@ -98,7 +127,11 @@ impl Scrubber {
             }
             verify_slice(&*engine.uncached_view()?, &first, SCRUB_SLICE_BYTES)
         });
-        match slice.await {
+        let verified = match slice.await {
+            Ok(last) if last.next.is_none() => self.verify_files().await.map(|()| last),
+            slice => slice,
+        };
+        match verified {
             Ok(slice) => {
                 self.calls
                     .status
@@ -112,6 +145,13 @@ impl Scrubber {
             // The scan cannot continue past a damaged block.
             Err(StorageError::Corruption { detail }) => {
                 self.calls.status.rebuild.record_damage(&detail, false);
+                (None, 0)
+            }
+            Err(error @ StorageError::MissingValueFiles { .. }) => {
+                self.calls
+                    .status
+                    .rebuild
+                    .record_damage(&error.to_string(), false);
                 (None, 0)
             }
             Err(error) => {

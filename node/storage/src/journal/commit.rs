@@ -65,7 +65,7 @@ impl JournalEngine {
     }
 
     /// Returns the number of the batch's frame, and whether the pending batches are at their limit.
-    fn append(&self, batch: &Batch) -> (u64, bool) {
+    pub(super) fn append(&self, batch: &Batch) -> (u64, bool) {
         let options = &self.shared.options;
         let (values, ops) = (locate_values(batch, options), batch.iter().cloned());
         let ops = ops.collect();
@@ -124,10 +124,17 @@ impl JournalEngine {
         Ok(())
     }
 
-    /// Prepares the existing, empty segment `number` for frames.
+    /// Prepares the empty segment `number` for frames.
     pub(super) fn start_segment(&self, number: u32) -> Result<Arc<Segment>, StorageError> {
+        let files = &self.shared.files;
+        if !files.list()?.contains(&(number, 0)) {
+            // This closes the handle of a file that has been deleted.
+            files.remove(number);
+            files.create(number)?;
+        }
+
         // The last file is always empty, so that recovery notices if files are missing at the end.
-        self.shared.files.create(number + 1)?;
+        files.create(number + 1)?;
         let segment = Segment::new(number, 0);
         Arc::make_mut(&mut self.overlay.write().segments).insert(number, Arc::clone(&segment));
         Ok(segment)

@@ -25,6 +25,7 @@ mod open_frame;
 mod pending_batch;
 mod record;
 mod recovery;
+mod repair;
 mod retirement;
 mod segment;
 mod stream_index;
@@ -40,8 +41,8 @@ use bytes::Bytes;
 use parking_lot::{Condvar, Mutex, RwLock};
 
 use crate::{
-    Batch, BugSwitch, DamagedRecord, Durability, Engine, EngineStats, FileBackend, NewTable, Read,
-    ReadJob, ScanCallback, StorageError, ValueLocator, View,
+    Batch, BugSwitch, DamagedRecord, Durability, Engine, EngineStats, FileBackend, FileCheck,
+    NewTable, Read, ReadJob, ScanCallback, StorageError, ValueLocator, View,
 };
 use open_frame::OpenFrame;
 use retirement::Retirement;
@@ -300,6 +301,21 @@ impl Engine for JournalEngine {
 
     fn clear_cache(&self) {
         self.tables.clear_cache();
+    }
+
+    fn verify_files(&self, from: u32) -> Result<FileCheck, StorageError> {
+        self.shared.check_failed()?;
+        if !self.is_active() {
+            return Ok(FileCheck::default());
+        }
+        if let Some(check) = self.verify_segment(from)? {
+            return Ok(check);
+        }
+
+        let repaired = self.check_segment_files()?;
+        self.shared.files.check_writable()?;
+        let check = self.tables.verify_files(0)?;
+        Ok(FileCheck { repaired, ..check })
     }
 
     fn table_damage(&self) -> Option<String> {

@@ -57,6 +57,8 @@ pub(super) struct OpenFrame {
     pub(super) place: FramePlace,
     /// Whether a thread is making the previous frame durable.
     pub(super) is_committing: bool,
+    /// Whether the next frame begins a segment, however small this one is.
+    ends_segment: bool,
     /// Empty, or space for the header and the changes so far.
     bytes: Vec<u8>,
     recent: ValueOffsets,
@@ -124,6 +126,16 @@ impl OpenFrame {
         (place, bytes)
     }
 
+    /// Ends the current segment, unless it is empty. Returns the number of its last frame.
+    pub(super) fn end_segment(&mut self, options: &JournalOptions) -> u64 {
+        let (place, last_frame) = (self.place, self.last_used());
+        self.ends_segment = place.offset > 0 || !self.bytes.is_empty();
+        if self.bytes.is_empty() {
+            self.continue_after(last_frame, place.segment, place.offset, options);
+        }
+        last_frame
+    }
+
     /// Places this frame after frame `number`, which ends at `end` in `segment`.
     pub(super) fn continue_after(
         &mut self,
@@ -132,7 +144,8 @@ impl OpenFrame {
         end: u32,
         options: &JournalOptions,
     ) {
-        let is_full = u64::from(end) >= options.segment_bytes;
+        let is_full =
+            std::mem::take(&mut self.ends_segment) || u64::from(end) >= options.segment_bytes;
         self.place = FramePlace {
             number: number + 1,
             segment: segment + u32::from(is_full),

@@ -25,7 +25,6 @@ impl JournalEngine {
     /// whether a crash undoes this.
     pub(super) fn migrate(&self) -> Result<(), StorageError> {
         self.remove_empty_files()?;
-        self.shared.files.create(FIRST_SEGMENT)?;
         self.start_segment(FIRST_SEGMENT)?;
 
         let mut is_active = self.is_active.write();
@@ -43,6 +42,12 @@ impl JournalEngine {
         self.inserted.lock().progress = progress;
         self.continue_after(progress.frame, FIRST_SEGMENT, 0);
         *is_active = true;
+        drop(is_active);
+
+        // From here on, no start depends on the tables' own log.
+        if self.can_flush(0)? {
+            self.tables.flush()?;
+        }
         Ok(())
     }
 
@@ -71,6 +76,7 @@ impl JournalEngine {
             return self.remove_empty_files();
         };
         let (files, options) = (&self.shared.files, &self.shared.options);
+        files.check_writable()?;
         let mark = sync_mark::load(&*self.mark);
         let mark = mark.filter(|_| !options.injected_bugs.ignore_sync_mark.is_on());
         let (retired, mut segments): (Vec<_>, Vec<_>) =

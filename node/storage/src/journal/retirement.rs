@@ -78,7 +78,11 @@ impl JournalEngine {
             || inserted.usage.records > multiple * options.stream_records_max
     }
 
-    fn retire(&self, retirement: &mut Retirement, retires_all: bool) -> Result<(), StorageError> {
+    pub(super) fn retire(
+        &self,
+        retirement: &mut Retirement,
+        retires_all: bool,
+    ) -> Result<(), StorageError> {
         // Writes continue meanwhile, so the segments that they fill are left for the next call.
         let end = self.inserted.lock().progress.segment;
         while let Some(segment) = self.next_to_retire(end, retires_all) {
@@ -154,7 +158,7 @@ impl JournalEngine {
         Ok(())
     }
 
-    fn delete_retired(
+    pub(super) fn delete_retired(
         &self,
         retirement: &mut Retirement,
         may_flush: bool,

@@ -30,6 +30,10 @@ impl StreamUsage {
         self.bytes_by_segment.get(&segment).copied().unwrap_or(0)
     }
 
+    pub(super) fn total_live_bytes(&self) -> u64 {
+        self.bytes_by_segment.values().sum()
+    }
+
     // A record counts one byte more, so that a segment with an empty record is not empty.
     fn add(&mut self, location: Location) {
         self.records += 1;

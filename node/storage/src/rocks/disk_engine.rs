@@ -14,7 +14,7 @@ use super::read_threads::{LOAD_THREADS, READ_THREADS, ReadThreads};
 use super::{RocksEngine, RocksOptions, disk_journal};
 use crate::value_log::{InjectedValueBugs, ValueLocator, ValueLogEngine, ValueLogOptions};
 use crate::{
-    Batch, DamagedRecord, Durability, Engine, EngineStats, NewTable, PartialRecord,
+    Batch, DamagedRecord, Durability, Engine, EngineStats, FileCheck, NewTable, PartialRecord,
     PartialScanCallback, Read, ReadJob, ScanCallback, StorageError, View,
 };
 
@@ -182,6 +182,10 @@ impl Engine for DiskEngine {
 
     fn clear_cache(&self) {
         self.engine.clear_cache();
+    }
+
+    fn verify_files(&self, from: u32) -> Result<FileCheck, StorageError> {
+        self.engine.verify_files(from)
     }
 
     fn table_damage(&self) -> Option<String> {

@@ -10,7 +10,8 @@ use std::sync::Arc;
 
 use az::SaturatingAs;
 use parking_lot::Mutex;
-use rustix::fs::{FallocateFlags, fallocate};
+use rustix::fs::{Access, Advice, FallocateFlags, access, fadvise, fallocate};
+use rustix::io::Errno;
 
 use super::errors;
 use super::free_space::SpaceBudget;
@@ -178,6 +179,10 @@ impl FileBackend for DiskFiles {
     fn create(&self, number: u32) -> Result<(), StorageError> {
         let path = self.path(number);
         let fail = |error| self.write_error("create", &path, &error);
+        // The directory may have been deleted. If the whole store has been, a part of it must not return.
+        if self.dir.parent().is_some_and(Path::is_dir) {
+            self.create_dir()?;
+        }
         let file = File::create_new(&path).map_err(fail)?;
         if let Err(error) = File::open(&self.dir).and_then(|dir| dir.sync_all()) {
             // The next attempt uses the same number.
@@ -234,6 +239,27 @@ impl FileBackend for DiskFiles {
         read.map_err(|error| errors::from_read("read", &self.path(number), &error))
     }
 
+    fn read_uncached(&self, number: u32, into: &mut [u8]) -> Result<(), StorageError> {
+        // A cached handle may refer to a file that has been deleted or replaced.
+        let file = self.open_file(number)?;
+        let evicted = fadvise(&file, 0, None, Advice::DontNeed).map_err(Into::into);
+        let read = evicted.and_then(|()| file.read_exact_at(into, 0));
+        read.map_err(|error| errors::from_read("read", &self.path(number), &error))
+    }
+
+    fn check_writable(&self) -> Result<(), StorageError> {
+        let files = self
+            .list()?
+            .into_iter()
+            .map(|(number, _)| self.path(number));
+        files.chain([self.dir.clone()]).try_for_each(|path| {
+            match access(&path, Access::READ_OK | Access::WRITE_OK) {
+                Ok(()) | Err(Errno::NOENT) => Ok(()),
+                Err(errno) => Err(errors::from_io("write", &path, &errno.into())),
+            }
+        })
+    }
+
     fn remove(&self, number: u32) {
         for files in [&self.newest_files, &self.open_files] {
             files.lock().retain(|(cached, _)| *cached != number);
@@ -249,8 +275,6 @@ impl FileBackend for DiskFiles {
 
 #[cfg(test)]
 mod tests {
-    use rustix::io::Errno;
-
     use super::*;
 
     #[test]

@@ -35,7 +35,8 @@ const BUFFER_BYTES_PER_STREAM_RECORD: u64 = 11;
 /// A buffered batch that no synced one follows is durable within twice this time.
 const MAINTENANCE_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The sync mark and the manifest's copy are made durable in one of this many rounds, which is once a second.
+/// In one of this many rounds, which is once a second, the sync mark and the manifest's copy are made durable, and
+/// the segments are listed.
 const CHECK_ROUNDS: u32 = 4;
 
 /// Opens the journal above `tables`, and starts its thread, which syncs the journal when it stops.
@@ -79,6 +80,7 @@ pub(super) fn open(
         let mut failures = FailureLog::new("maintaining the journal");
         let mut mark_failures = FailureLog::new("syncing the journal's mark");
         let mut copy_failures = FailureLog::new("copying the manifest");
+        let mut file_failures = FailureLog::new("checking the journal's files");
         let mut is_check_due = (0..CHECK_ROUNDS).map(|round| round == 0).cycle();
         while !wait_for_stop(MAINTENANCE_INTERVAL) {
             let disk = measure_failures.check(FreeSpace::measure(&path));
@@ -86,6 +88,15 @@ pub(super) fn open(
             failures.check(maintained.maintain(is_low_on_space, &prepare));
             if is_check_due.next() == Some(true) && maintained.is_active() {
                 mark_failures.check(mark.sync());
+                if let Some(damage) = file_failures
+                    .check(maintained.check_segment_files())
+                    .flatten()
+                {
+                    tracing::error!(
+                        damage,
+                        "repaired the store; find out what has changed its files"
+                    );
+                }
                 copy_failures.check(tables.inner.manifest_copy.update());
             }
         }

@@ -41,7 +41,7 @@ pub(super) fn is_out_of_space(error: &rocksdb::Error) -> bool {
 }
 
 /// Like [`from_rocksdb`], for an error while opening `path`. Reports a directory that is already
-/// locked as `StorageError::Locked`.
+/// locked as `StorageError::Locked`, and a missing file as corruption.
 pub(super) fn from_open_error(path: &Path, error: &rocksdb::Error) -> StorageError {
     let text = error.as_ref();
     let is_lock_error =
@@ -50,6 +50,10 @@ pub(super) fn from_open_error(path: &Path, error: &rocksdb::Error) -> StorageErr
         return StorageError::Locked {
             path: path.to_path_buf(),
         };
+    }
+    if error.kind() == ErrorKind::IOError && text.contains("No such file or directory") {
+        let detail = text.to_owned();
+        return StorageError::Corruption { detail };
     }
     from_rocksdb(error)
 }

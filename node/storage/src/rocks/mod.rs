@@ -32,6 +32,7 @@ mod reclaim_space;
 mod recovery;
 mod scan;
 mod slow_ranges;
+mod trial_open;
 mod unlogged;
 mod view;
 mod wal;
@@ -52,8 +53,8 @@ use rocksdb::{
 };
 
 use crate::{
-    Batch, DamagedRecord, Durability, Engine, EngineStats, Op, Read, ScanCallback, StorageError,
-    View,
+    Batch, DamagedRecord, Durability, Engine, EngineStats, FileCheck, Op, Read, ScanCallback,
+    StorageError, View,
 };
 use column_family::ColumnFamilyId;
 use deleted_ranges::DeletedRanges;
@@ -425,6 +426,12 @@ impl Engine for RocksEngine {
         let mut cache = self.inner.cache.clone();
         cache.set_capacity(0);
         cache.set_capacity(self.inner.cache_bytes);
+    }
+
+    fn verify_files(&self, _from: u32) -> Result<FileCheck, StorageError> {
+        self.inner.check_poison()?;
+        self.inner.manifest_copy.repair_both()?;
+        trial_open::check(&self.inner).map(|()| FileCheck::default())
     }
 
     fn table_damage(&self) -> Option<String> {

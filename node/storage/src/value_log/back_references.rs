@@ -118,8 +118,16 @@ impl ValueLogEngine {
         let pinned = self.files.pin();
         let mut absent = self.indexed_files()?;
         absent.retain(|file| !pinned.contains_key(file));
+        self.check_unreferenced(&absent)?;
+        absent
+            .iter()
+            .try_for_each(|file| self.delete_back_refs(*file))
+    }
+
+    /// Fails if a record refers to one of the `absent` files.
+    pub(super) fn check_unreferenced(&self, absent: &[u32]) -> Result<(), StorageError> {
         let mut files = Vec::new();
-        for file in &absent {
+        for file in absent {
             if self.is_referenced(*file)? {
                 files.push(*file);
             }
@@ -127,9 +135,7 @@ impl ValueLogEngine {
         if !files.is_empty() {
             return Err(StorageError::MissingValueFiles { files });
         }
-        absent
-            .iter()
-            .try_for_each(|file| self.delete_back_refs(*file))
+        Ok(())
     }
 
     /// Returns the numbers of the value files that appear in the index from files to records.

@@ -48,8 +48,8 @@ use bytes::Bytes;
 
 use crate::BugSwitch;
 use crate::{
-    Batch, Durability, Engine, EngineStats, FileBackend, NewTable, PartialScanCallback, Read,
-    ReadJob, ScanCallback, StorageError, View,
+    Batch, Durability, Engine, EngineStats, FileBackend, FileCheck, NewTable, PartialScanCallback,
+    Read, ReadJob, ScanCallback, StorageError, View,
 };
 use back_references::BackReferenceWriter;
 use damage_list::DamageList;
@@ -141,6 +141,7 @@ impl ValueLogEngine {
             damage: Arc::default(),
             write_count: AtomicU64::new(0),
         };
+        engine.files.check_writable()?;
         engine.check_missing_files()?;
         Ok(engine)
     }
@@ -408,6 +409,17 @@ impl Engine for ValueLogEngine {
 
     fn clear_cache(&self) {
         self.records.clear_cache();
+    }
+
+    fn verify_files(&self, from: u32) -> Result<FileCheck, StorageError> {
+        self.check_failed()?;
+        let check = self.records.verify_files(from)?;
+        if check.next.is_none() {
+            // A file that has been deleted can still be read through its open handle.
+            self.check_unreferenced(&self.files.deleted_files()?)?;
+            self.files.check_writable()?;
+        }
+        Ok(check)
     }
 
     fn table_damage(&self) -> Option<String> {

@@ -181,6 +181,21 @@ impl ValueFiles {
         Ok(files)
     }
 
+    /// Returns the files that are in use, but no longer in the directory.
+    pub(super) fn deleted_files(&self) -> Result<Vec<u32>, StorageError> {
+        let (pinned, listed) = (self.pin(), self.dir.list()?);
+        let is_listed = |number: &u32| listed.binary_search_by_key(number, |file| file.0).is_ok();
+        Ok(pinned
+            .keys()
+            .copied()
+            .filter(|number| !is_listed(number))
+            .collect())
+    }
+
+    pub(super) fn check_writable(&self) -> Result<(), StorageError> {
+        self.dir.check_writable()
+    }
+
     pub(super) fn size_bytes(&self) -> Result<u64, StorageError> {
         Ok(self.dir.list()?.iter().map(|(_, bytes)| bytes).sum())
     }

@@ -109,6 +109,67 @@ fn damaged_stream_record_fails_its_read_and_is_reported() {
     assert_eq!(engine.get(&stream_key(0, 1)).unwrap().unwrap(), record(1));
 }
 
+fn verify_files(engine: &JournalEngine) -> Result<Vec<String>, StorageError> {
+    let (mut next, mut repaired) = (Some(0), Vec::new());
+    while let Some(from) = next {
+        let check = engine.verify_files(from)?;
+        repaired.extend(check.repaired);
+        next = check.next;
+    }
+    Ok(repaired)
+}
+
+#[test]
+fn verification_repairs_damage_outside_the_live_records() {
+    for (segment, offset) in [(1, 3), (2, 256 + 34), (3, 768 + 3)] {
+        let (disk, engine) = disk_with_frames();
+        assert_eq!(verify_files(&engine), Ok(Vec::new()));
+        disk.files.corrupt(segment, offset);
+        assert!(is_corrupt(&disk.copy()));
+
+        assert_eq!(verify_files(&engine).unwrap().len(), 1);
+        append(&engine, 20, record(20)).unwrap();
+        assert_eq!(
+            contents(&disk.copy().open(OPTIONS).unwrap()).unwrap().len(),
+            21
+        );
+    }
+}
+
+#[test]
+fn verification_fails_if_a_live_record_is_damaged_and_adds_no_segment_when_repeated() {
+    let (disk, engine) = disk_with_frames();
+    disk.files.corrupt(1, 60);
+
+    assert!(matches!(
+        verify_files(&engine),
+        Err(StorageError::Corruption { .. })
+    ));
+    let segments = disk.files.list().unwrap();
+    assert!(verify_files(&engine).is_err() && engine.table_damage().is_some());
+    assert_eq!(disk.files.list().unwrap(), segments);
+}
+
+#[test]
+fn deleted_segments_without_live_records_are_replaced_while_the_engine_runs() {
+    for deleted in [&[1][..], &[3], &[4], &[1, 2, 3, 4]] {
+        let (disk, engine) = disk_with_frames();
+        let mut batch = Batch::new();
+        batch.delete_range(stream_key(0, 0), stream_key(1, 0));
+        batch.put("key", "value");
+        engine.write(&batch, Durability::Synced).unwrap();
+        assert_eq!(engine.check_segment_files(), Ok(None));
+
+        deleted.iter().for_each(|number| disk.files.remove(*number));
+        assert!(engine.check_segment_files().unwrap().is_some());
+        assert_eq!(engine.check_segment_files(), Ok(None));
+        assert_eq!(
+            contents(&disk.copy().open(OPTIONS).unwrap()),
+            contents(&engine)
+        );
+    }
+}
+
 #[test]
 fn missing_or_shortened_segment_is_corruption() {
     let (disk, _engine) = disk_with_frames();

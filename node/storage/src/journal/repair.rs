@@ -1,0 +1,97 @@
+//! Finds damaged and deleted segments while the engine runs, and replaces them.
+//!
+//! A running engine reads only the live stream records of a segment, but a start needs every frame. The tables
+//! and the index of the streams already have the effect of all frames, so retiring the segments repairs them.
+
+use std::sync::Arc;
+
+use az::SaturatingAs;
+
+use super::retirement::Retirement;
+use super::segment::Segment;
+use super::{JournalEngine, frame};
+use crate::{Batch, FileCheck, StorageError};
+
+impl JournalEngine {
+    /// Repairs the journal if one of its files is missing or too short. Returns the damage that was repaired.
+    pub fn check_segment_files(&self) -> Result<Option<String>, StorageError> {
+        let mut retirement = self.retirement.lock();
+        let segments = Arc::clone(&self.overlay.read().segments);
+        let spare = segments.keys().last().map(|last| (last + 1, 0));
+        let lengths = segments.values().map(|known| (known.number, known.len()));
+        let expected: Vec<_> = lengths.chain(spare).collect();
+        drop(segments);
+
+        let found = self.shared.files.list()?;
+        let exists = |(number, len): &(u32, u64)| {
+            let mut found = found.iter();
+            found.any(|found| found.0 == *number && found.1 >= *len)
+        };
+        let Some((number, _)) = expected.iter().find(|file| !exists(file)) else {
+            return Ok(None);
+        };
+        self.replace_segments(&mut retirement)?;
+        Ok(Some(format!(
+            "journal segment {number} was deleted or shortened"
+        )))
+    }
+
+    /// Verifies all frames of the first segment from `number` on, and repairs the journal if one is damaged.
+    /// Returns `None` if there is no such segment.
+    pub(super) fn verify_segment(&self, number: u32) -> Result<Option<FileCheck>, StorageError> {
+        let segments = Arc::clone(&self.overlay.read().segments);
+        let Some(segment) = segments
+            .range(number..)
+            .next()
+            .map(|(_, found)| Arc::clone(found))
+        else {
+            return Ok(None);
+        };
+        let mut check = FileCheck {
+            next: Some(segment.number + 1),
+            bytes: segment.len(),
+            repaired: None,
+        };
+
+        if !self.is_intact(&segment)? {
+            check.repaired = Some(format!("journal segment {} was damaged", segment.number));
+            // A file is not deleted while its handle exists.
+            drop((segments, segment));
+            self.replace_segments(&mut self.retirement.lock())?;
+        }
+        Ok(Some(check))
+    }
+
+    fn is_intact(&self, segment: &Segment) -> Result<bool, StorageError> {
+        let mut file = vec![0; segment.len().saturating_as()];
+        match self.shared.files.read_uncached(segment.number, &mut file) {
+            Err(StorageError::Corruption { .. }) => return Ok(false),
+            read => read?,
+        }
+
+        let (mut offset, page_bytes) = (0, self.shared.options.page_bytes);
+        while let Ok(frame) = frame::parse(&file, segment.number, offset, page_bytes) {
+            offset = frame.end;
+        }
+        Ok(offset == file.len())
+    }
+
+    /// Continues in a new segment, and retires all others.
+    fn replace_segments(&self, retirement: &mut Retirement) -> Result<(), StorageError> {
+        // An earlier attempt has met a damaged live record.
+        if let Some(detail) = self.shared.damage.get().cloned() {
+            return Err(StorageError::Corruption { detail });
+        }
+        let live_bytes = self.inserted.lock().usage.total_live_bytes();
+        self.tables.admit_flush(live_bytes)?;
+
+        let last_frame = self.open_frame.lock().end_segment(&self.shared.options);
+        self.commit(last_frame)?;
+        // Only the segments before that of the tables' last frame can be retired.
+        self.append(&Batch::new());
+        self.sync()?;
+
+        self.retire(retirement, true)?;
+        self.delete_retired(retirement, true)
+    }
+}
