@@ -96,6 +96,17 @@ fn parse_header(file: &[u8], segment: u32, offset: usize) -> Option<Header> {
     })
 }
 
+/// Like [`parse`], but does not search the rest of the segment to explain an invalid header.
+pub(super) fn parse_valid(
+    file: &[u8],
+    segment: u32,
+    offset: usize,
+    page_bytes: usize,
+) -> Option<Frame> {
+    parse_header(file, segment, offset)?;
+    parse(file, segment, offset, page_bytes).ok()
+}
+
 /// Parses the frame at `offset` in the contents of a segment.
 pub(super) fn parse(
     file: &[u8],

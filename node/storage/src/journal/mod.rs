@@ -27,6 +27,7 @@ mod record;
 mod recovery;
 mod repair;
 mod retirement;
+mod salvage;
 mod segment;
 mod stream_index;
 mod sync_mark;
@@ -50,6 +51,7 @@ use stream_index::StreamUsage;
 use tables::Progress;
 use view::{JournalView, Overlay};
 
+pub use salvage::JournalLoss;
 pub use sync_mark::MarkFile;
 pub use tables::Tables;
 

@@ -234,7 +234,7 @@ fn take_spare(
 }
 
 /// Decodes the changes of a frame. The puts for the tables are left out unless it `is_new` to them.
-fn decode(
+pub(super) fn decode(
     file: &[u8],
     segment: u32,
     frame: &Frame,

@@ -39,18 +39,16 @@ const MAINTENANCE_INTERVAL: Duration = Duration::from_millis(250);
 /// the segments are listed.
 const CHECK_ROUNDS: u32 = 4;
 
-/// Opens the journal above `tables`, and starts its thread, which syncs the journal when it stops.
-pub(super) fn open(
+/// Returns the options of the journal of the store in `path`.
+pub(super) fn journal_options(
     path: &Path,
     options: &RocksOptions,
-    tables: RocksEngine,
     layout: RecordLayout,
-    before_journal: impl Fn() -> std::io::Result<()> + Send + 'static,
-) -> Result<(Arc<JournalEngine>, PeriodicThread), StorageError> {
+) -> Result<JournalOptions, StorageError> {
     let scaled = options.scaled_to_disk(FreeSpace::measure(path)?.total_bytes);
     let segment_bytes =
         (scaled.wal_bytes / SEGMENTS_PER_BUDGET).clamp(SEGMENT_BYTES_MIN, SEGMENT_BYTES_MAX);
-    let journal_options = JournalOptions {
+    Ok(JournalOptions {
         is_stream_key: layout.is_stream_key,
         locate: layout.locate,
         value_bytes_min: VALUE_BYTES_MIN,
@@ -59,8 +57,19 @@ pub(super) fn open(
         budget_bytes: scaled.wal_bytes,
         stream_records_max: scaled.write_buffer_bytes / BUFFER_BYTES_PER_STREAM_RECORD,
         injected_bugs: InjectedJournalBugs::default(),
-    };
-    let files = Arc::new(DiskFiles::for_journal(path, segment_bytes));
+    })
+}
+
+/// Opens the journal above `tables`, and starts its thread, which syncs the journal when it stops.
+pub(super) fn open(
+    path: &Path,
+    options: &RocksOptions,
+    tables: RocksEngine,
+    layout: RecordLayout,
+    before_journal: impl Fn() -> std::io::Result<()> + Send + 'static,
+) -> Result<(Arc<JournalEngine>, PeriodicThread), StorageError> {
+    let journal_options = journal_options(path, options, layout)?;
+    let files = Arc::new(DiskFiles::for_journal(path, journal_options.segment_bytes));
     let (mark, tables) = (Arc::new(DiskMark::new(path)), Arc::new(tables));
     let journal = Arc::new(JournalEngine::open(
         Arc::clone(&tables) as _,

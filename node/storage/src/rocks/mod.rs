@@ -30,6 +30,7 @@ mod options;
 mod read_threads;
 mod reclaim_space;
 mod recovery;
+mod salvage;
 mod scan;
 mod slow_ranges;
 mod trial_open;
@@ -67,6 +68,7 @@ use slow_ranges::SlowRanges;
 
 pub use disk_engine::{DiskEngine, RecordLayout};
 pub use options::RocksOptions;
+pub use salvage::{SalvageLoss, salvage_into};
 
 /// The encoding overhead of a batch, and of each of its changes. Used to preallocate the encoded
 /// batch, so that it is not copied as it grows.

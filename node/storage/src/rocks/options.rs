@@ -61,7 +61,7 @@ pub struct RocksOptions {
     /// file system, the reserve is limited to an eighth of its size.
     pub reserve_bytes: u64,
     /// Opens the store even if the invalid end of the WAL may have held synced writes
-    /// ([`crate::StorageError::Torn`]). Any such writes are lost.
+    /// ([`crate::StorageError::Torn`]). Any such writes are lost, so only a salvage sets this.
     pub accept_torn_log: bool,
     /// Whether tables are compacted. A compaction that reads a damaged table stops the engine.
     pub compactions: bool,

@@ -11,7 +11,7 @@ use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
 use crate::journal_fixture::{
-    Contents, JournalDisk, OPTIONS, SECTOR_BYTES, contents, maintain, stream_key,
+    Contents, JournalDisk, LAYOUT, OPTIONS, SECTOR_BYTES, contents, maintain, stream_key,
 };
 
 const STEPS: usize = 300;
@@ -25,6 +25,8 @@ struct Simulation {
     engine: JournalEngine,
     /// The state at the last sync, and after each batch since.
     states: Vec<Contents>,
+    /// The state after each batch since the start.
+    history: Vec<Contents>,
     view: Option<(Box<dyn View>, Contents)>,
     next_numbers: [u64; 3],
     /// The values of records are drawn from these, so that they repeat.
@@ -53,6 +55,7 @@ impl Simulation {
             disk,
             options,
             states: vec![Contents::new()],
+            history: vec![Contents::new()],
             view: None,
             next_numbers: [250; 3],
             values: vec![Vec::new(); 4],
@@ -151,6 +154,7 @@ impl Simulation {
 
     fn write(&mut self) -> Check {
         let (batch, state) = self.batch();
+        self.history.push(state.clone());
         self.states.push(state);
         let is_synced = self.rng.random_bool(0.4);
         let durability = if is_synced {
@@ -220,9 +224,29 @@ impl Simulation {
                 let found = contents(&engine).map_err(describe)?;
                 ensure(self.states.contains(&found), "damage went unnoticed")
             }
-            Err(StorageError::DamagedJournal { .. }) => Ok(()),
+            Err(StorageError::DamagedJournal { .. }) => self.check_salvage(&copy),
             Err(error) => Err(describe(error)),
         }
+    }
+
+    /// A salvage must return to an earlier state, and must have lost only what it reports.
+    fn check_salvage(&self, copy: &JournalDisk) -> Check {
+        copy.tables.crash(0);
+        let loss = copy.salvage(self.options).map_err(describe)?;
+        let engine = copy.reopen(self.options).map_err(describe)?;
+        let found = contents(&engine).map_err(describe)?;
+
+        let is_compared =
+            |(key, _): &(&Vec<u8>, &Vec<u8>)| !loss.has_stream_gaps || !(LAYOUT.is_stream_key)(key);
+        let matches = |state: &Contents| {
+            state
+                .iter()
+                .filter(is_compared)
+                .eq(found.iter().filter(is_compared))
+        };
+        let earlier = self.history.iter().filter(|_| loss.is_rolled_back);
+        let mut allowed = self.states.iter().chain(earlier);
+        ensure(allowed.any(matches), "a salvage left a wrong state")
     }
 
     fn crash_after(&mut self, error: &StorageError) -> Check {

@@ -6,8 +6,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use meridian_storage::{
-    BugSwitch, Engine, FileBackend, InjectedJournalBugs, JournalEngine, JournalOptions, MarkFile,
-    MemoryEngine, MemoryFiles, MemoryMark, Read, RecordLayout, StorageError, Tables, prefix_end,
+    BugSwitch, Engine, FileBackend, InjectedJournalBugs, JournalEngine, JournalLoss,
+    JournalOptions, MarkFile, MemoryEngine, MemoryFiles, MemoryMark, Read, RecordLayout,
+    StorageError, Tables, prefix_end,
 };
 
 pub(crate) const SECTOR_BYTES: usize = 32;
@@ -100,6 +101,11 @@ impl JournalDisk {
     pub(crate) fn reopen(&self, options: JournalOptions) -> Result<JournalEngine, StorageError> {
         let (tables, files) = (self.tables.clone(), self.files.clone());
         JournalEngine::open(tables, files, self.mark.clone(), options)
+    }
+
+    pub(crate) fn salvage(&self, options: JournalOptions) -> Result<JournalLoss, StorageError> {
+        let (tables, files) = (self.tables.clone(), self.files.clone());
+        JournalEngine::salvage(tables, files, self.mark.clone(), options)
     }
 
     /// Returns a disk with the same files, and with what the tables have flushed.
