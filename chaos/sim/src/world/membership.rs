@@ -145,6 +145,7 @@ impl World {
             machine.wipe();
         }
         self.observer.record_disk_loss(node);
+        self.reconnect_nodes_without_relay();
     }
 
     /// Randomly chooses the operator's next membership request, if one is possible.

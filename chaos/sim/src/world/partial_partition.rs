@@ -123,6 +123,7 @@ impl World {
             }
             self.for_links(&links, Network::block);
             self.liveness.cut_links.extend(links);
+            self.liveness.cut_off_nodes.push(node);
         }
     }
 
@@ -190,6 +191,20 @@ impl World {
             0 => outgoing.collect(),
             1 => incoming.collect(),
             _ => outgoing.chain(incoming).collect(),
+        }
+    }
+
+    /// Reconnects the nodes that are cut off and whose last relay has been removed from the cluster. No protocol can
+    /// reach a node that has no links.
+    pub(super) fn reconnect_nodes_without_relay(&mut self) {
+        for node in self.liveness.cut_off_nodes.clone() {
+            if self.has_relay(node) {
+                continue;
+            }
+
+            let has_node = |link: &mut (usize, usize)| link.0 == node || link.1 == node;
+            let links: DirectedLinks = self.liveness.cut_links.extract_if(.., has_node).collect();
+            self.for_links(&links, Network::unblock);
         }
     }
 

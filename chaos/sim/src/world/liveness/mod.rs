@@ -127,6 +127,8 @@ pub(super) struct LivenessState {
     /// The links of a partial partition that stay blocked after all other faults are healed. The
     /// cluster must converge despite them.
     pub(super) cut_links: Vec<(usize, usize)>,
+    /// The nodes that the partial partition has cut off from other zones.
+    pub(super) cut_off_nodes: Vec<usize>,
 }
 
 impl LivenessState {
