@@ -134,8 +134,8 @@ impl Core {
                 && group.replica == recovered.replica
                 && group.term() < first_term(recovered.round)
                 && !self.recovery.is_frozen(&self.node, group)
+                && group.force_data_group(&self.node, &mut context, recovered.round)?
             {
-                group.force_data_group(&self.node, &mut context, recovered.round)?;
                 forced.push(*id);
             }
         }

@@ -250,6 +250,9 @@ impl FeatureLevel {
     /// Bounded increments, reservations, descending scans, lists of leases and strict zones. Same level as `TTL_CHANGES`.
     pub const MULTI_SITE: Self = Self::TTL_CHANGES;
 
+    /// Heartbeat responses carry the applied index. Same level as `DISK_FAULTS`.
+    pub const APPLIED_REPORTS: Self = Self(13);
+
     /// The newest level that this release supports.
     pub const NEWEST: Self = Self::TTL_CHANGES;
 

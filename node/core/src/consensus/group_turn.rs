@@ -14,6 +14,7 @@
 use meridian_causal::Hlc;
 use raft::eraftpb::Entry;
 
+use super::fill::AppliedReports;
 use super::group_events::GroupEvent;
 use super::{AppliedOpOutcome, Group, StateMachine};
 use crate::api::inputs_outputs::Outputs;
@@ -399,6 +400,7 @@ impl Group {
     pub(crate) fn finish_turn(&mut self, out: &mut Outputs) -> FinishedTurn {
         if let Some(mut ready) = self.ready.take() {
             let mut messages = ready.take_persisted_messages();
+            AppliedReports::attach(&self.machine, &mut messages);
             self.suspension.attach_mark(&mut messages);
             self.fast_path.attach_lease_holders(&mut messages);
             self.notified_commits.send_messages(self.id, messages, out);

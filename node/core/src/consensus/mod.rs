@@ -82,6 +82,7 @@ use commit_notify::NotifiedCommits;
 use conf_change::TargetMembers;
 use conf_change::barrier::ConfChangeBarrier;
 use fast_path::state::FastPathState;
+use fill::AppliedReports;
 use leadership::peer_activity::PeerActivity;
 use leadership::raft_clock::RaftClock;
 use leadership::role::ObservedRole;
@@ -196,6 +197,7 @@ pub(crate) struct Group {
     activity: PeerActivity,
     suspension: Suspension,
     stalled_commits: StalledCommits,
+    applied_reports: AppliedReports,
     /// The nodes that should not lead, each with its condition.
     pub(crate) ineligible_nodes: Arc<UnhealthyNodes>,
     /// Injected bug: learners count toward the commit quorum.
@@ -326,6 +328,7 @@ impl Group {
             activity: PeerActivity::default(),
             suspension: Suspension::default(),
             stalled_commits: StalledCommits::default(),
+            applied_reports: AppliedReports::default(),
             ineligible_nodes: Arc::default(),
             bug_counts_learners: config.injected_bugs.count_learners,
             bug_pulse_confirms_read: config.injected_bugs.rest.pulse_confirms_read,
@@ -514,6 +517,7 @@ impl Group {
         }
 
         self.detect_lost_entries(&message);
+        self.applied_reports.record(&message);
 
         let (fast_path, view) = self.split_fast_path();
         fast_path.limit_ack(view, &mut message);

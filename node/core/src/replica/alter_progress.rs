@@ -171,7 +171,7 @@ impl AlterProgress {
             .zones
             .iter();
         let is_lagging =
-            |zone: &ZoneId| group.is_responsive_in(*zone) && !group.has_committed_in(*zone, index);
+            |zone: &ZoneId| group.is_responsive_in(*zone) && !group.has_applied_in(*zone, index);
         let lagging: BTreeSet<ZoneId> = zones.copied().filter(is_lagging).collect();
 
         let recorded = node

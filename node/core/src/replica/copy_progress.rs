@@ -52,7 +52,7 @@ impl CopyProgress {
         };
         let is_complete = |zone: &ZoneId| {
             if id.spans_zones() {
-                proposer.group().has_committed_in(*zone, index)
+                proposer.group().has_applied_in(*zone, index)
             } else {
                 is_mirrored_in(id.keyspace, *zone)
             }

@@ -2,7 +2,7 @@
 //! log's position, and may then be made the only voter of its group.
 
 use meridian_causal::Dot;
-use raft::eraftpb::ConfState;
+use raft::eraftpb::{ConfState, EntryType};
 
 use crate::api::fast_path::LogPosition;
 use crate::api::quorum_recovery::{RecoveryDecision, ReplicaSurvey};
@@ -20,6 +20,16 @@ use crate::shard::Shard;
 /// The number of indexes that the control group's log skips. Every other replica is then behind the
 /// start of the log, and receives the recovered catalog and voters atomically, in a Raft snapshot.
 const CONTROL_INDEX_STEP: u64 = 1_000_000;
+
+/// Returns whether an entry after the index `applied` installs staged pages.
+fn installs_pages_after(log: &GroupLog, applied: u64) -> bool {
+    let entries = (applied + 1..).map_while(|index| log.entry(index));
+    entries
+        .filter(|entry| entry.get_entry_type() == EntryType::EntryNormal)
+        .any(|entry| {
+            Command::decode(&entry.data).is_ok_and(|command| command.ops == [Op::InstallPages])
+        })
+}
 
 impl Group {
     /// Makes this replica a follower without a leader, and abandons its snapshot download.
@@ -101,12 +111,22 @@ impl Group {
 
     /// Applies the whole log, and continues under the catalog's new incarnation with this replica as
     /// the only voter. The group must be opened again once the batch is written.
+    ///
+    /// Returns false if ordinary turns must first apply the log, because an entry needs a load.
     pub(crate) fn force_data_group(
         &mut self,
         node: &NodeContext,
         context: &mut TurnContext<'_, '_>,
         round: u64,
-    ) -> Result<(), Error> {
+    ) -> Result<bool, Error> {
+        let (log, applied) = (self.log(), self.machine.applied());
+        if self.is_tail_valid() && !self.needs_snapshot() && installs_pages_after(log, applied) {
+            let last = log.last_entry_index();
+            self.raft.raft.raft_log.commit_to(last);
+            self.wake();
+            return Ok(false);
+        }
+
         let index = self.apply_tail(node, context)?.saturating_add(1);
         if let (StateMachine::Data(shard), Some(record)) =
             (&mut self.machine, node.group_record(self.id))
@@ -137,7 +157,7 @@ impl Group {
             shard.apply(index, command, context.work)?;
         }
         self.restart_log(context, round);
-        Ok(())
+        Ok(true)
     }
 
     /// Applies every entry of the log, because one that is not known to be committed may have been
