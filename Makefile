@@ -55,7 +55,7 @@ BUILD_CHAOS = $(BUILD) $(if $(filter release,$(PROFILE)),-p meridian-chaos) --bi
 .PHONY: test build-tests fmt fmt-check clippy lint audit
 .PHONY: pair swarm swarm-long experiments
 .PHONY: conformance incidents python-check analytics-check grpc-check examples-check redis-check console-check
-.PHONY: soak members-check repair-check upgrade-check sites-check space-check bulk-check drills containers-check package-check chart-check kubernetes-check
+.PHONY: soak members-check repair-check upgrade-check sites-check space-check bulk-check drills containers-check release-check package-check chart-check kubernetes-check
 
 ##@ Try Meridian
 
@@ -251,6 +251,9 @@ drills: image ## Rehearse disasters on containers: two zones lost, each of two s
 containers-check: binaries ## Test a temporary cluster in containers, with the tour and an experiment
 	@$(BUILD_CHAOS)
 	@chaos/e2e/containers-check.sh "$(BIN_DIR)"
+
+release-check: binaries test-wheel ## Run the steps of `make release` after the compilation, on development binaries
+	@chaos/e2e/release-check.sh "$(BIN_DIR)" "$(TARGET)/python-check"
 
 package-check: PROFILE = release
 package-check: package ## Install, upgrade and run the .deb in a clean Debian; needs root

@@ -56,7 +56,7 @@ END
 # Feature levels that the sources of a commit know: number, tab, what came with it.
 levels() {
     local source
-    source=$(git grep --name-only 'pub struct Level(pub u32)' "$1" -- '*.rs') || return 0
+    source=$(git grep --name-only 'pub struct FeatureLevel(' "$1" -- '*.rs') || return 0
     git show "$source" | awk '
         $1 == "///" { sub(/^ *\/\/\/ /, ""); text = text (text == "" ? "" : " ") $0; next }
         match($0, /= Self\([0-9]+\);/) { print substr($0, RSTART + 7, RLENGTH - 9) "\t" text }
