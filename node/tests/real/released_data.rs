@@ -31,6 +31,12 @@ const LEVEL_12: Archive = Archive {
     ],
 };
 
+const LEVEL_13: Archive = Archive {
+    bytes: include_bytes!("../released/bbe20634.tar.zst"),
+    level: 13,
+    ..LEVEL_12
+};
+
 /// Redis commands that read the keys of every archive, with their replies.
 const CONTENTS: [(&str, &str); 13] = [
     ("get plain", "value"),
@@ -110,6 +116,11 @@ async fn data_of_level_11_is_served_before_and_after_the_upgrade_is_finished() {
 #[tokio::test]
 async fn data_of_level_12_is_served_before_and_after_the_upgrade_is_finished() {
     assert_served_before_and_after_the_upgrade(&LEVEL_12).await;
+}
+
+#[tokio::test]
+async fn data_of_level_13_is_served_before_and_after_the_upgrade_is_finished() {
+    assert_served_before_and_after_the_upgrade(&LEVEL_13).await;
 }
 
 /// On this reason, `kv restore` falls back to `RestoreWrite`.

@@ -250,11 +250,15 @@ impl FeatureLevel {
     /// Bounded increments, reservations, descending scans, lists of leases and strict zones. Same level as `TTL_CHANGES`.
     pub const MULTI_SITE: Self = Self::TTL_CHANGES;
 
+    /// A group that is recreated or rolled back abandons a restore, and a rolled-back one serves no reads until it
+    /// has the other zones' writes.
+    pub const DISK_FAULTS: Self = Self(14);
+
     /// Heartbeat responses carry the applied index. Same level as `DISK_FAULTS`.
-    pub const APPLIED_REPORTS: Self = Self(13);
+    pub const APPLIED_REPORTS: Self = Self::DISK_FAULTS;
 
     /// The newest level that this release supports.
-    pub const NEWEST: Self = Self::TTL_CHANGES;
+    pub const NEWEST: Self = Self::DISK_FAULTS;
 
     /// Returns the level if this release supports it, or an error if the data was written by a
     /// newer release.

@@ -16,11 +16,12 @@ pub use message_level::{MessageLevel, VariantLevels};
 use crate::catalog::feature_level::FeatureLevel;
 
 /// The newest feature level of each release, oldest first.
-pub const RELEASED_LEVELS: [FeatureLevel; 6] = [
+pub const RELEASED_LEVELS: [FeatureLevel; 7] = [
     FeatureLevel(0),
     FeatureLevel(4),
     FeatureLevel(9),
     FeatureLevel(10),
     FeatureLevel(11),
     FeatureLevel(12),
+    FeatureLevel(13),
 ];

@@ -18,7 +18,7 @@ const RECORD_SAMPLES: &str = include_str!("../../../tests/formats/records.txt");
 
 /// The digest of the levels and bytes of all released samples. It changes only together with
 /// `RELEASED_LEVELS`.
-const RELEASED_DIGEST: &str = "9b35034629b94d52def0cad1cce252f16d252781ddf3c5320cbd85df2841eafa";
+const RELEASED_DIGEST: &str = "2870cdf5d2169d0f8010e3ee29dfd90ba1f7f383a9b946d95128579bcde0a2aa";
 
 #[test]
 fn released_samples_are_unchanged() {
