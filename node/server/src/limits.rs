@@ -47,6 +47,10 @@ pub const REQUEST_BYTES_MAX: usize = 16 << 20;
 /// rejected for that budget, and hold about as much memory as their connection.
 pub(crate) const UNCOUNTED_REQUEST_BYTES_MAX: usize = 64 << 10;
 
+/// The unsent outcomes of an `Operate` stream count against the budget for client buffers in steps of this size. A
+/// stream that holds less is never ended for that budget, so a client that reads is not affected by one that does not.
+pub(crate) const UNCOUNTED_RESPONSE_BYTES_MAX: usize = 64 << 10;
+
 /// Size at which a message that batches responses, entries or changes is considered full. A single
 /// item always fits. gRPC libraries accept 4 MiB by default.
 pub(crate) const PAGE_BYTES_MAX: usize = 3 << 20;

@@ -114,6 +114,48 @@ async fn stalled_watchers_stay_within_the_budget_and_do_not_block_one_that_reads
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn operate_streams_that_are_not_read_end_within_the_budget() {
+    let cluster = Cluster::prepare(&[1], &[]);
+    cluster.set_config(SMALL_LIMIT);
+    let cluster = cluster.start_all();
+    let key = "k".repeat(1_000);
+    cluster.put_until_acknowledged(0, &key, "v").await;
+    let before = cluster.peak_memory_mib(0);
+
+    let get = kv::Operation {
+        operation: Some(kv::operation::Operation::Get(kv::Get {
+            key: key.clone().into(),
+            ..Default::default()
+        })),
+        ..Default::default()
+    };
+    let message = kv::OperateRequest {
+        operations: vec![get; 64],
+        ..Default::default()
+    };
+    // Each stream sends 64 MB, which is more than its window and its limit of operations.
+    let (mut streams, mut senders) = (Vec::new(), Vec::new());
+    for _ in 0..16 {
+        let (sender, mut requests) = tokio::sync::mpsc::channel(1);
+        let requests = futures::stream::poll_fn(move |context| requests.poll_recv(context));
+        streams.push(cluster.kv(0).await.operate(requests).await.unwrap());
+        let message = message.clone();
+        senders.push(async move {
+            for _ in 0..1_000 {
+                drop(sender.send(message.clone()).await);
+            }
+        });
+    }
+    tokio::time::timeout(TIMEOUT * 3, futures::future::join_all(senders))
+        .await
+        .unwrap();
+
+    let growth = cluster.peak_memory_mib(0) - before;
+    assert!(growth < 100, "the node grew by {growth} MiB");
+    assert_eq!(cluster.get(0, &key).await.unwrap(), ["v"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn idle_clients_keep_no_memory_for_their_last_large_request() {
     let cluster = Cluster::prepare(&[1], &[]);
     cluster.set_config(SMALL_LIMIT);

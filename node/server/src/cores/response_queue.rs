@@ -15,7 +15,8 @@ use tokio::sync::Notify;
 
 use crate::access::Authorized;
 use crate::convert::request_scope::ActionKeys;
-use crate::memory::{BytePool, Reservation};
+use crate::limits::UNCOUNTED_RESPONSE_BYTES_MAX;
+use crate::memory::{BufferCharge, BytePool, Reservation};
 use crate::usage::{PhaseTimer, RequestKind, RequestSource};
 
 /// The state that is kept for a pending request in order to route and encode its response.
@@ -67,10 +68,19 @@ pub(crate) struct CompletedRequest {
 /// A queue of completed requests whose responses have not been sent yet.
 #[derive(Debug, Default)]
 pub(crate) struct ResponseQueue {
-    ready: Mutex<Vec<CompletedRequest>>,
+    ready: Mutex<ReadyResponses>,
     notify: Notify,
     /// The size of the large values in `ready`, if the node has a memory limit.
     pub(super) unsent: BytePool,
+}
+
+#[derive(Debug, Default)]
+struct ReadyResponses {
+    completions: Vec<CompletedRequest>,
+    /// Counts the completions toward the budget for client buffers, in the queue of a stream.
+    charge: Option<BufferCharge>,
+    /// The bytes that are not part of the charge yet. All cores share the budget's counter, so it grows in steps.
+    uncounted_bytes: usize,
 }
 
 impl ResponseQueue {
@@ -78,12 +88,26 @@ impl ResponseQueue {
         Arc::new(Self::default())
     }
 
+    /// Creates a queue that adds the memory of its entries to `charge`.
+    pub(crate) fn with_charge(charge: BufferCharge) -> Arc<Self> {
+        let queue = Self::new();
+        queue.ready.lock().charge = Some(charge);
+        queue
+    }
+
     /// Adds a completed request. Returns `true` if the queue was empty, in which case the caller
     /// must call [`ResponseQueue::wake`] after it has added the rest of its batch.
     pub(crate) fn push(&self, completion: CompletedRequest) -> bool {
-        let mut ready = self.ready.lock();
-        ready.push(completion);
-        ready.len() == 1
+        let ready = &mut *self.ready.lock();
+        if let Some(charge) = &mut ready.charge {
+            ready.uncounted_bytes += completion.memory_bytes();
+            if ready.uncounted_bytes > UNCOUNTED_RESPONSE_BYTES_MAX {
+                charge.add(std::mem::take(&mut ready.uncounted_bytes));
+            }
+        }
+
+        ready.completions.push(completion);
+        ready.completions.len() == 1
     }
 
     /// Wakes the task that drains the queue.
@@ -110,11 +134,25 @@ impl ResponseQueue {
 
     /// Takes all entries without waiting.
     pub(crate) fn take_ready(&self) -> Vec<CompletedRequest> {
-        std::mem::take(&mut *self.ready.lock())
+        let ready = &mut *self.ready.lock();
+        ready.uncounted_bytes = 0;
+        if let Some(charge) = &mut ready.charge {
+            charge.shrink_to(0);
+        }
+        std::mem::take(&mut ready.completions)
     }
 }
 
 impl CompletedRequest {
+    /// Estimates the memory that this entry holds. Its key keeps the whole request alive.
+    fn memory_bytes(&self) -> usize {
+        let value_bytes = match &self.result {
+            Ok(Response::Read(result)) => result.value_bytes(),
+            Ok(_) | Err(_) => 0,
+        };
+        size_of::<Self>() + self.ticket.request_bytes + self.ticket.session.len() + value_bytes
+    }
+
     /// Adds this completed request to its response queue, and wakes the task that drains the queue.
     pub(crate) fn deliver(self) {
         let queue = Arc::clone(&self.ticket.responses);

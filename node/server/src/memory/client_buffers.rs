@@ -4,7 +4,7 @@
 //! | Use of the budget | Effect |
 //! |---|---|
 //! | half | Watches and scans wait before they read. Clients that have stalled are disconnected, the largest first. |
-//! | all | Large gRPC requests and reads of large values fail with `OVERLOADED`, and large Redis commands are not read further. |
+//! | all | Large gRPC requests and reads of large values fail with `OVERLOADED`, `Operate` streams with a backlog end, and large Redis commands are not read further. |
 //!
 //! Data that already exists is always counted, so the budget can be exceeded by the reads in progress.
 
@@ -180,6 +180,11 @@ impl ClientBuffers {
 impl BufferAccount {
     pub(crate) fn buffers(&self) -> &ClientBuffers {
         &self.buffers
+    }
+
+    /// Returns whether the budget is exhausted, and this account holds more than `bytes` of it.
+    pub(crate) fn is_overdrawn(&self, bytes: usize) -> bool {
+        self.held.load(Relaxed) > bytes && self.buffers.is_full()
     }
 
     /// Counts `bytes` toward this account until the returned charge is dropped.

@@ -93,19 +93,27 @@ impl ReadResult {
     /// be left out of memory budgets. A scan counts as 0, because it needs a page from every shard at once,
     /// and could otherwise never succeed.
     pub fn large_value_bytes(&self) -> usize {
-        if let Self::Annotated(annotated) = self {
-            return annotated.result.large_value_bytes();
-        }
-        let (Self::Key(set) | Self::StampedKey { set, .. }) = self else {
-            return 0;
-        };
-        let siblings = set.siblings().iter();
-        let bytes = siblings.map(|sibling| sibling.content.size_bytes()).sum();
+        let bytes = self.value_bytes();
         if bytes > UNCOUNTED_VALUE_BYTES_MAX {
             bytes
         } else {
             0
         }
+    }
+
+    /// Returns the size of the values in the result of a read of one key, and 0 for any other result.
+    pub fn value_bytes(&self) -> usize {
+        if let Self::Annotated(annotated) = self {
+            return annotated.result.value_bytes();
+        }
+        if let Self::Mirrored(result, _) = self {
+            return result.value_bytes();
+        }
+        let (Self::Key(set) | Self::StampedKey { set, .. }) = self else {
+            return 0;
+        };
+        let siblings = set.siblings().iter();
+        siblings.map(|sibling| sibling.content.size_bytes()).sum()
     }
 }
 

@@ -6,7 +6,9 @@
 //! response side encodes all results that the shards have produced since it was last polled.
 //!
 //! Backpressure: the reader task stops reading while the number of operations in flight is at its
-//! limit.
+//! limit. The outcomes that wait for the client, and the requests that it may send meanwhile, count
+//! against the budget for client buffers. If that is exhausted, the stream ends with `OVERLOADED`
+//! after the outcomes of all operations that were read.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -31,7 +33,9 @@ use crate::convert::request_scope::RequestScope;
 use crate::convert::transactions::ShardComparisons;
 use crate::core_client::CoreCall;
 use crate::cores::ResponseQueue;
-use crate::limits::{BATCH_OPERATIONS_MAX, STREAM_IN_FLIGHT_MAX, WINDOW_BYTES};
+use crate::limits::{
+    BATCH_OPERATIONS_MAX, STREAM_IN_FLIGHT_MAX, UNCOUNTED_RESPONSE_BYTES_MAX, WINDOW_BYTES,
+};
 use crate::memory::{BufferAccount, BufferCharge};
 use crate::service::keyspace_lookup::find_scope;
 use crate::service::request_body::RequestMessages;
@@ -65,7 +69,7 @@ struct OperateState {
     /// ids. The client requests this with a message without operations.
     stamp_needed: AtomicBool,
     /// Set when the client has stopped sending: `Some(Ok)` after a clean end, `Some(Err)` after an
-    /// invalid message.
+    /// invalid message or when memory has run out.
     input_ended: Mutex<Option<Result<(), Status>>>,
 }
 
@@ -93,7 +97,9 @@ impl OperateState {
     }
 
     fn push_outcome(&self, outcome: kv::Outcome) {
-        let charge = self.account.charge(outcome.encoded_len());
+        let charge = self
+            .account
+            .charge(size_of::<kv::Outcome>() + outcome.encoded_len());
         self.encoded.lock().push((outcome, charge));
         self.replies.wake();
     }
@@ -103,12 +109,24 @@ impl OperateState {
         self.replies.wake();
     }
 
-    async fn wait_for_capacity(&self) {
+    async fn wait_for_capacity(&self) -> Result<(), Status> {
         while self.in_flight.load(Ordering::Relaxed) >= STREAM_IN_FLIGHT_MAX {
             // The client may fill the stream's window meanwhile.
             let _charge = self.account.charge(WINDOW_BYTES as usize);
+            self.check_memory()?;
             self.capacity_freed.notified().await;
         }
+        self.check_memory()
+    }
+
+    /// Fails if the stream has a backlog for which there is no memory. Waiting would free nothing, because the
+    /// client would fill the flow-control window.
+    fn check_memory(&self) -> Result<(), Status> {
+        if !self.account.is_overdrawn(UNCOUNTED_RESPONSE_BYTES_MAX) {
+            return Ok(());
+        }
+        let what = "the memory for unsent outcomes".to_owned();
+        Err(ApiError::from_core(meridian_core::Error::Overloaded { what }).to_status())
     }
 }
 
@@ -130,8 +148,8 @@ impl KvService {
             size_limit: limit,
             conn_closing: conn_closing.clone(),
             principal,
+            replies: ResponseQueue::with_charge(account.charge(0)),
             account,
-            replies: ResponseQueue::new(),
             encoded: Mutex::default(),
             in_flight: AtomicUsize::new(0),
             capacity_freed: Notify::new(),
@@ -143,7 +161,9 @@ impl KvService {
         let source = RequestSource::current().map(|source| source.with_trace(None));
         let reader = tokio::spawn(async move {
             loop {
-                reader_state.wait_for_capacity().await;
+                if let Err(status) = reader_state.wait_for_capacity().await {
+                    break reader_state.end_input(Err(status));
+                }
                 match incoming.next().await {
                     Ok(Some(mut message)) => {
                         let source = take_source(&mut message, source.as_ref());
@@ -507,18 +527,17 @@ impl OperateResponder {
         }
     }
 
-    /// Returns the stream's final status if the stream should end now. It ends cleanly only when
+    /// Returns the stream's final status if the stream should end now. It ends only when
     /// all outcomes have been sent and no more operations will arrive.
     fn final_status(&self) -> Option<Result<(), Status>> {
         let ended = self.state.input_ended.lock().clone();
         let idle = self.state.in_flight.load(Ordering::Relaxed) == 0;
         match ended {
-            Some(Err(status)) => Some(Err(status)),
-            Some(Ok(())) if idle => Some(Ok(())),
+            Some(result) if idle => Some(result),
             None if idle && (*self.node_closing.borrow() || self.state.is_conn_closing()) => {
                 Some(Ok(()))
             }
-            Some(Ok(())) | None => None,
+            Some(_) | None => None,
         }
     }
 }
