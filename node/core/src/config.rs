@@ -345,6 +345,12 @@ pub struct InjectedBugs {
     pub erase_retained_copies: BugSwitch,
     /// A replica serves reads before it has the data with which an alter filled its group.
     pub unfilled_replica_serves: BugSwitch,
+    /// A replica that has lost synced entries keeps its vote.
+    pub vote_after_lost_tail: BugSwitch,
+    /// A journal that has lost synced frames opens as if its tail were torn.
+    pub ignore_sync_mark: BugSwitch,
+    /// A restore continues although one of its groups has lost data.
+    pub publish_after_lost_shard: BugSwitch,
     /// A replica erases its state when the first page of a Raft snapshot arrives.
     pub erase_before_snapshot: BugSwitch,
     /// A comparison of key hashes omits its last difference.

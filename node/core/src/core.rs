@@ -18,6 +18,7 @@ use crate::api::link_delays::LinkDelays;
 use crate::api::node_condition::UnhealthyNodes;
 use crate::api::peer_message::{PeerMessage, ReplicationMessage};
 use crate::api::request_origin::{RequestOrigin, Requester};
+use crate::api::store_validity::StoreValidity;
 use crate::catalog::Catalog;
 use crate::catalog::users::Users;
 use crate::config::CoreConfig;
@@ -386,12 +387,16 @@ impl Core {
         }
     }
 
-    fn handle_raft_message(&mut self, id: GroupId, message: raft::eraftpb::Message) {
+    fn handle_raft_message(&mut self, id: GroupId, mut message: raft::eraftpb::Message) {
+        let is_store_unchecked = self.store_validity() == StoreValidity::Checking;
         let Some(group) = self.groups.group_mut(id) else {
             return;
         };
         if message.to != group.replica.0 {
             return;
+        }
+        if !group.admit_message(&mut message, is_store_unchecked) {
+            return self.after_raft(id);
         }
         group.record_for_suspension(&message, &self.node);
         let is_snapshot = message.msg_type == i32::from(raft::eraftpb::MessageType::MsgSnapshot);

@@ -103,9 +103,10 @@ impl AccessKind {
                     ..
                 }
             ),
-            RejectReason::Sealed | RejectReason::QuorumLost => !matches!(self, Self::LocalRead),
+            RejectReason::Sealed | RejectReason::QuorumLost | RejectReason::Quarantined => {
+                !matches!(self, Self::LocalRead)
+            }
             RejectReason::LossMarkerPending
-            | RejectReason::Quarantined
             | RejectReason::WitnessLogFull
             | RejectReason::DiskFull => is_write,
             // A transfer is not reported as an outage, because a client that retries reaches the

@@ -126,7 +126,8 @@ impl Group {
             self.reads
                 .request_read_index(&mut self.raft, is_only_voter, announced);
         }
-        let mut needs_save = false;
+        let mut needs_save = self.log().has_unsaved_hold();
+        turn.needs_sync |= needs_save;
         if self.raft.has_ready() {
             turn.active = true;
             needs_save |= self.process_ready(context, &mut turn);
@@ -438,6 +439,7 @@ impl Group {
             || self.queued_ops() > 0
             || !self.merges.is_empty()
             || self.raft.has_ready()
+            || self.log().has_unsaved_hold()
     }
 
     /// Whether a committed log entry is ready to be applied.

@@ -41,6 +41,7 @@ impl Group {
         self.disk_lost
             || self.is_recovered
             || self.is_quarantined()
+            || self.is_vote_held()
             || self.needs_snapshot()
             || self.log().is_installing()
             || self.download.is_running()

@@ -22,6 +22,22 @@ pub(crate) struct EntryPosition {
     pub term: u64,
 }
 
+impl EntryPosition {
+    /// Whether a log that ends here is at least as up to date as one that ends at `other`.
+    pub(super) fn has_reached(self, other: Self) -> bool {
+        (self.term, self.index) >= (other.term, other.index)
+    }
+
+    /// Returns the end of the more up-to-date log.
+    pub(super) fn latest(self, other: Self) -> Self {
+        if self.has_reached(other) { self } else { other }
+    }
+}
+
+/// The stored vote of a replica that has lost synced state (`recovery::vote_hold`). No replica has this id, so Raft
+/// takes it for a vote that is already cast.
+pub(super) const HELD_VOTE: u64 = u64::MAX;
+
 /// The stored Raft state of a group, except for its entries.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct RaftStateRecord {

@@ -104,6 +104,7 @@ use read_index::ReadIndexQueue;
 use recovery::damaged_store::StoreDamageState;
 use recovery::lost_entries::StalledCommits;
 use recovery::rollback_detection::RollbackDetector;
+use recovery::vote_hold::VoteHold;
 use witness::WitnessState;
 
 use crate::api::catch_up::GroupBacklogs;
@@ -141,6 +142,7 @@ pub(crate) struct Group {
     pub(crate) replica: ReplicaId,
     pub(crate) machine: StateMachine,
     pub(crate) rollback_detector: RollbackDetector,
+    vote_hold: VoteHold,
     /// Whether the catalog marks the group as recreated after a disk loss. See
     /// [`GroupRecord`](crate::catalog::GroupRecord).
     pub(crate) disk_lost: bool,
@@ -204,6 +206,8 @@ pub(crate) struct Group {
     bug_counts_learners: BugSwitch,
     /// Injected bug: pulses confirm a read index.
     bug_pulse_confirms_read: BugSwitch,
+    /// Injected bug: a replica that has lost synced entries keeps its vote.
+    bug_votes_after_loss: BugSwitch,
     transfer: LeaderTransfer,
     pub(crate) damage: StoreDamageState,
     notified_commits: NotifiedCommits,
@@ -292,13 +296,14 @@ impl Group {
         let may_have_granted = id.spans_zones() && log.hard_state().term > 1;
         let retention = LogRetention::new(log.last_spilled().map(|_| log.truncated().index));
         let raft = open_raft(id, &raft_config, log)?;
-        Ok(Self {
+        let mut group = Self {
             id,
             replica,
             apply_to: machine.applied(),
             hlc: machine.hlc(),
             machine,
             rollback_detector,
+            vote_hold: VoteHold::Released,
             disk_lost: false,
             needs_loss_marker: false,
             is_recovered: false,
@@ -332,6 +337,7 @@ impl Group {
             ineligible_nodes: Arc::default(),
             bug_counts_learners: config.injected_bugs.count_learners,
             bug_pulse_confirms_read: config.injected_bugs.rest.pulse_confirms_read,
+            bug_votes_after_loss: config.injected_bugs.vote_after_lost_tail,
             transfer: LeaderTransfer::default(),
             damage: StoreDamageState::default(),
             notified_commits: NotifiedCommits::default(),
@@ -345,7 +351,12 @@ impl Group {
             max_retention: AppliedIndexHistory::with_window_ms(
                 config.bounds.op_id_age_ms.max(OP_ID_RETENTION_MS_MIN),
             ),
-        })
+        };
+
+        if group.is_vote_held() {
+            group.mark_rolled_back();
+        }
+        Ok(group)
     }
 
     /// Returns the Raft configuration with which `replica` starts: the initial voters and
@@ -480,6 +491,7 @@ impl Group {
         self.retention.record_applied(now, applied);
         self.activity.tick();
         self.stalled_commits.tick();
+        self.tick_vote_hold(target, rng);
         if let Some(multi_zone) = &mut self.multi_zone {
             multi_zone.write_load.tick(1);
         }

@@ -267,7 +267,9 @@ impl Core {
             group.campaign(&mut self.rng);
         }
         group.override_election_timeout(&mut self.rng);
-        if self.members.is_group_rolled_back(self.node.now, fresh) {
+        // A group without a stored state may have lost all of it, if the control group has lost its own end.
+        let may_be_lost = fresh && GroupLog::is_stored_held(GroupId::CONTROL, &*self.node.engine)?;
+        if may_be_lost || self.members.is_group_rolled_back(self.node.now, fresh) {
             group.mark_rolled_back();
         }
         self.node.record_op_id_stamps(&group);

@@ -19,6 +19,10 @@ impl Core {
         };
         let groups = self.groups.groups();
         for group in groups.filter(|group| is_expected_group(&node.catalog, group.id)) {
+            // Only the replica itself knows that it cannot vote.
+            if group.is_vote_held() && !group.is_leader() && !group.is_witness() {
+                health.add_missing(group.id.keyspace, node.config.node, 1);
+            }
             let Some(missing) = incomplete_nodes(group, node) else {
                 continue;
             };

@@ -9,7 +9,7 @@
 //! Every group whose only voter is on this node then enters quarantine (`replication::quarantine`)
 //! and continues under a new incarnation, because it has no record of anything that it did after
 //! the copy was made. Other zones could detect the rollback from the group's writes, but not from
-//! its leases.
+//! its leases. The replicas of all other groups withhold their votes (`consensus::recovery::vote_hold`).
 //!
 //! A rollback goes undetected if no running peer received the lost progress: that is, progress from
 //! the last second or two, or from before all other nodes restarted. A store that the cluster has
@@ -174,8 +174,8 @@ impl Membership {
         self.mark_store_rolled_back(node, tracker, groups);
     }
 
-    /// Marks the store as an outdated copy, and quarantines the groups that have no other voter,
-    /// which stops their writes and replication.
+    /// Marks the store as an outdated copy. This quarantines the groups that have no other voter, and holds this
+    /// node's vote in the others.
     pub(crate) fn mark_store_rolled_back(
         &mut self,
         node: &NodeContext,

@@ -132,7 +132,7 @@ impl FastPathState {
 
     /// Whether the store is an old copy that is missing entries which this replica has acknowledged.
     pub(super) fn has_lost_entries(&self, view: RaftView<'_>) -> bool {
-        view.raft.raft_log.last_index() < self.lost_through
+        view.raft.raft_log.last_index() < self.lost_through || view.log().is_vote_held()
     }
 }
 

@@ -4,7 +4,7 @@ use meridian_storage::Read;
 
 use super::{GroupLog, SpillLimit, entry_size};
 use crate::consensus::log_records::{
-    RaftStateRecord, corruption_error, decode_entry, decode_state,
+    HELD_VOTE, RaftStateRecord, corruption_error, decode_entry, decode_state,
 };
 use crate::error::Error;
 use crate::ids::GroupId;
@@ -28,6 +28,8 @@ impl GroupLog {
         log.hard_state = record.hard_state();
         log.truncated = record.truncated;
         log.installing = record.installing;
+        log.is_vote_held = record.vote == HELD_VOTE;
+        log.is_stored_vote_held = log.is_vote_held;
         let through = if log.installing {
             0
         } else {
@@ -52,6 +54,15 @@ impl GroupLog {
             .map(|bytes| decode_state(group, &bytes))
             .transpose()?;
         Ok(record.is_none_or(|record| !record.installing && !record.voters.is_empty()))
+    }
+
+    /// Whether the stored Raft state shows that the replica has lost synced state, and has yet to recover it.
+    pub(crate) fn is_stored_held(group: GroupId, read: &dyn Read) -> Result<bool, Error> {
+        let stored = read.get(&RaftStateKey::encode(group))?;
+        let record = stored
+            .map(|bytes| decode_state(group, &bytes))
+            .transpose()?;
+        Ok(record.is_some_and(|record| record.vote == HELD_VOTE))
     }
 
     fn load_entries(&mut self, read: &dyn Read, spill: SpillLimit) -> Result<(), Error> {

@@ -21,6 +21,7 @@
 
 mod chunk_reads;
 mod load;
+pub(crate) mod salvage;
 mod storage;
 
 use std::cell::{Cell, RefCell};
@@ -34,7 +35,7 @@ use meridian_storage::Engine;
 use raft::eraftpb::{ConfState, Entry, EntryType, HardState, Snapshot};
 
 use super::conf_change::member_change::can_bypass_voters;
-use super::log_records::{RaftStateRecord, STATE_FORMAT, encode, encode_entry};
+use super::log_records::{HELD_VOTE, RaftStateRecord, STATE_FORMAT, encode, encode_entry};
 use super::spilled_entries::SpilledEntries;
 use crate::error::Error;
 use crate::ids::{GroupId, NodeId, ReplicaId};
@@ -91,6 +92,9 @@ pub(crate) struct GroupLog {
     /// these records.
     delete_from: Option<u64>,
     installing: bool,
+    /// Whether the replica has lost synced state (`recovery::vote_hold`), and whether the stored record says so.
+    is_vote_held: bool,
+    is_stored_vote_held: bool,
     snapshot: Option<Snapshot>,
     snapshot_requested: Cell<bool>,
     /// In a group with a witness, the only nodes to which Raft may send a snapshot of the state.
@@ -128,6 +132,8 @@ impl GroupLog {
             last_damaged: None,
             delete_from: None,
             installing: false,
+            is_vote_held: false,
+            is_stored_vote_held: false,
             snapshot: None,
             snapshot_requested: Cell::new(false),
         }
@@ -427,7 +433,7 @@ impl GroupLog {
     }
 
     /// Returns the index and term of the last entry.
-    fn last_position(&self) -> EntryPosition {
+    pub(super) fn last_position(&self) -> EntryPosition {
         let last = self.entries.back();
         last.map_or_else(
             || self.memory_start(),
@@ -458,6 +464,20 @@ impl GroupLog {
         self.installing = installing;
     }
 
+    pub(super) const fn is_vote_held(&self) -> bool {
+        self.is_vote_held
+    }
+
+    pub(super) const fn hold_vote(&mut self, is_held: bool) {
+        self.stored_term_and_vote = None;
+        self.is_vote_held = is_held;
+    }
+
+    /// Whether the hold of the vote has begun or ended since the last `save`.
+    pub(super) const fn has_unsaved_hold(&self) -> bool {
+        self.is_vote_held != self.is_stored_vote_held
+    }
+
     /// Adds the Raft state record (term, vote, commit index and members) to the current write
     /// batch, unless the stored record and the applied index already imply it.
     pub(crate) fn save(&mut self, work: &mut WriteWorkspace<'_>) {
@@ -468,6 +488,7 @@ impl GroupLog {
             None => self.truncated,
         };
         self.stored_term_and_vote = term_and_vote;
+        self.is_stored_vote_held = self.is_vote_held;
         if let Some(first) = self.delete_from.take() {
             let end = self.truncated.index.saturating_add(1);
             let (from, to) = RaftEntryKey::range(self.group, first, end);
@@ -476,7 +497,11 @@ impl GroupLog {
         let record = RaftStateRecord {
             format: STATE_FORMAT,
             term: self.hard_state.term,
-            vote: self.hard_state.vote,
+            vote: if self.is_vote_held {
+                HELD_VOTE
+            } else {
+                self.hard_state.vote
+            },
             commit: self.hard_state.commit,
             voters: self.conf.voters.clone(),
             learners: self.conf.learners.clone(),

@@ -141,20 +141,12 @@ impl Group {
         self.shard().is_some_and(|shard| shard.meta().is_sealed())
     }
 
-    /// Whether the store is known to be an old copy. Such a group accepts no client writes and
+    /// Whether the store is known to be an old copy. Such a group accepts no writes or linearizable reads, and
     /// takes no part in replication.
     pub(crate) fn is_quarantined(&self) -> bool {
         let is_logged = self
             .shard()
             .is_some_and(|shard| shard.meta().quarantined.is_some());
         is_logged || self.rollback_detector.is_rolled_back
-    }
-
-    /// Records that this node's store is an old copy. This quarantines a data group whose only
-    /// voter is this replica, because no other replica can confirm its state.
-    pub(crate) fn mark_rolled_back(&mut self) {
-        if self.is_only_voter() && self.shard().is_some() {
-            self.rollback_detector.is_rolled_back = true;
-        }
     }
 }

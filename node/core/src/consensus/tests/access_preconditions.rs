@@ -84,9 +84,9 @@ fn broadest_reason_is_reported_first_and_then_transient_ones() {
     replica.assert_reason(&state_dependent, RejectReason::Sealed);
 
     replica.commit_op(Op::Unseal { revision: 2 });
-    replica.assert_reason(&[AccessKind::LocalRead, AccessKind::LinearizableRead], None);
-    let writes = [BLIND, DELETE, TRANSACTION, AccessKind::Lease, PROBE];
-    replica.assert_reason(&writes, RejectReason::Quarantined);
+    replica.assert_reason(&[AccessKind::LocalRead], None);
+    replica.assert_reason(&state_dependent, RejectReason::Quarantined);
+    replica.assert_reason(&[BLIND, DELETE], RejectReason::Quarantined);
 
     replica.group.rollback_detector.is_rolled_back = false;
     replica.assert_reason(

@@ -3,6 +3,7 @@
 mod access_preconditions;
 mod member_changes;
 mod snapshot_members;
+mod vote_hold;
 
 use meridian_causal::{Incarnation, ZoneId};
 use meridian_storage::{Durability, Engine, MemoryEngine};
