@@ -38,7 +38,7 @@ pub(crate) use prune::run as prune;
 pub(crate) use rehearse::run as rehearse;
 pub(crate) use restore::{
     HiddenKeyspace, KeyspaceLoader, LoadOptions, ShardSource, TargetCluster, TtlPolicy,
-    report_pauses, run as restore,
+    explain_abandoned, report_pauses, run as restore,
 };
 pub(crate) use selector::BackupSelector;
 pub(crate) use show::{list, show, verify};

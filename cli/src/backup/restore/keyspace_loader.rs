@@ -1,7 +1,7 @@
 //! Loads sorted entries into the shards of a hidden keyspace. They come from a backup or from an import.
 //!
-//! Invariant: a load succeeds only once every zone has stored every version, and every source has
-//! passed its own final check.
+//! Invariant: a load succeeds only once every zone has stored every version and still has every shard,
+//! and every source has passed its own final check.
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use indicatif::ProgressBar;
@@ -20,6 +20,9 @@ use crate::exit::Failure;
 
 /// How often one shard is read. A zone that keeps losing it has a fault that further attempts will not outlast.
 const SHARD_READS_MAX: u32 = 3;
+
+/// The shards that are checked at once at the end of a load. A check carries no data, and costs one round trip.
+const CONFIRM_CONCURRENCY: usize = 64;
 
 /// The entries of one shard, in ascending order of their keys.
 pub(crate) trait ShardSource {
@@ -89,7 +92,13 @@ impl<'a> KeyspaceLoader<'a> {
         let loads = (0..self.shards).map(|shard| self.load_shard(shard, &open));
         let loads = stream::iter(loads).buffer_unordered(SHARD_CONCURRENCY);
         let sum = |total: LoadStats, stats| async move { Ok(total.combine(stats)) };
-        loads.try_fold(LoadStats::default(), sum).await
+        let stats = loads.try_fold(LoadStats::default(), sum).await?;
+
+        // The cluster learns of a lost disk only when its node returns, which may be after the publication.
+        let checks = (0..self.shards).map(|shard| ShardSender::new(&self.target, shard).confirm());
+        let checks = stream::iter(checks).buffer_unordered(CONFIRM_CONCURRENCY);
+        checks.try_collect::<()>().await?;
+        Ok(stats)
     }
 
     async fn load_shard<S: ShardSource>(

@@ -128,6 +128,22 @@ impl LoadTarget {
         }
     }
 
+    /// Returns whether `shard` has the op id floor, which it stores at the end of its load. Changes nothing.
+    pub(super) async fn has_op_floor(&self, nodes: &ZoneNodes, shard: u32) -> Result<bool, Error> {
+        let call = |node: NodeAdmin| async move {
+            let probe = wire::RestoreWriteRequest {
+                keyspace: self.keyspace,
+                shard,
+                ..wire::RestoreWriteRequest::default()
+            };
+            node.restore_write(probe).await
+        };
+        let response = nodes
+            .call_any(usize::try_from(shard).unwrap_or(0), call)
+            .await?;
+        Ok(response.op_floor_ms >= self.op_floor_ms)
+    }
+
     async fn call(
         &self,
         node: NodeAdmin,

@@ -38,7 +38,7 @@ pub(super) use self::plans::RestorePlan;
 use self::preserve_grants::KeyspaceGrants;
 pub(super) use self::replication_policy::{applicable_args, resolve_policy, warn_unused_options};
 pub(crate) use self::space_check::report_pauses;
-pub(crate) use self::target_cluster::TargetCluster;
+pub(crate) use self::target_cluster::{TargetCluster, explain_abandoned};
 pub(crate) use self::version_filter::TtlPolicy;
 use super::dest::BackupDestination;
 use crate::app::App;
@@ -96,7 +96,7 @@ pub(crate) async fn run(app: &mut App<'_>, args: RestoreArgs) -> CommandResult {
             for keyspace in started {
                 target.abort_restore(app, keyspace).await;
             }
-            return Err(failure);
+            return Err(explain_abandoned(failure, "restore"));
         }
     };
 

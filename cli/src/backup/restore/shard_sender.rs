@@ -9,6 +9,7 @@ use meridian_client::proto::admin::v1::{BackupEntry, RestoreVersion};
 use super::load_target::{LoadTarget, StreamId};
 use super::split_maps;
 use super::zone_sender::{SendError, ZoneSender};
+use crate::exit::Failure;
 
 pub(super) struct ShardSender<'a> {
     has_sorted_stream: bool,
@@ -69,6 +70,12 @@ impl<'a> ShardSender<'a> {
     /// Sends the remaining versions, and waits until they are readable in every zone.
     pub(super) async fn finish(self) -> Result<(), SendError> {
         try_join_all(self.zones.into_iter().map(ZoneSender::finish)).await?;
+        Ok(())
+    }
+
+    /// Checks that every zone still has the shard, which has been finished earlier.
+    pub(super) async fn confirm(self) -> Result<(), Failure> {
+        try_join_all(self.zones.into_iter().map(ZoneSender::confirm)).await?;
         Ok(())
     }
 }

@@ -165,10 +165,11 @@ impl TargetCluster {
     /// Aborts the unfinished restore into the keyspace with id `keyspace`, and drops the data
     /// loaded so far.
     pub(crate) async fn abort_restore(&self, app: &mut App<'_>, keyspace: u64) {
-        if let Err(error) = self.send_restore_end(keyspace, true).await {
+        if let Err(error) = self.send_restore_end(keyspace, true).await
+            && !is_keyspace_not_found(&error)
+        {
             app.out.hint(&format!(
-                "note: could not delete the partially loaded data, which uses disk space until the next restore or `kv import \
-                 --create` under the same keyspace name: {error}"
+                "note: could not delete the partially loaded data, which `kv keyspace list --unfinished` shows: {error}"
             ));
         }
     }
@@ -193,6 +194,17 @@ impl TargetCluster {
             Err(error) if !is_keyspace_not_found(&error) => Err(error),
             Ok(_) | Err(_) => Ok(()),
         }
+    }
+}
+
+/// Explains a failed load whose hidden keyspace has disappeared. `operation` is the command's verb.
+pub(crate) fn explain_abandoned(failure: Failure, operation: &str) -> Failure {
+    match failure {
+        Failure::Client(error) if is_keyspace_not_found(&error) => Failure::other(format!(
+            "the {operation} was abandoned, and its keyspace was not created: a node has lost data that was already loaded, or \
+             another command has replaced or deleted the unfinished keyspace; {operation} again once `kv health` passes"
+        )),
+        other => other,
     }
 }
 

@@ -103,6 +103,29 @@ impl<'a> ZoneSender<'a> {
         }
         Ok(())
     }
+
+    /// Checks that the zone still has the shard, which has been finished earlier.
+    pub(super) async fn confirm(self) -> Result<(), Failure> {
+        let (
+            Route {
+                target,
+                nodes,
+                shard,
+            },
+            started,
+        ) = (self.route, Instant::now());
+        while !Box::pin(target.has_op_floor(nodes, shard)).await? {
+            if started.elapsed() > LOSS_TIMEOUT {
+                let (operation, zone) = (target.operation, nodes.zone());
+                return Err(Failure::other(format!(
+                    "the {operation} was abandoned: zone {zone} lost shard {shard} after it was loaded; {operation} again once `kv \
+                     health` passes"
+                )));
+            }
+            tokio::time::sleep(poll_interval(started.elapsed())).await;
+        }
+        Ok(())
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -36,7 +36,8 @@ use super::source::ImportSource;
 use crate::app::App;
 use crate::args::{ImportArgs, NewKeyspaceArgs};
 use crate::backup::{
-    HiddenKeyspace, KeyspaceLoader, LoadOptions, TargetCluster, TtlPolicy, report_pauses,
+    HiddenKeyspace, KeyspaceLoader, LoadOptions, TargetCluster, TtlPolicy, explain_abandoned,
+    report_pauses,
 };
 use crate::commands::keyspaces::{await_keyspace, set_initial_limits};
 use crate::commands::signals::SignalListener;
@@ -128,7 +129,7 @@ impl FirstImport {
             Ok(counts) => counts,
             Err(failure) => {
                 target.abort_restore(app, hidden.id).await;
-                return Err(failure);
+                return Err(explain_abandoned(failure, "import"));
             }
         };
 

@@ -1,6 +1,8 @@
 //! Catalog changes for restoring a keyspace from a backup. The keyspace gets its name and starts
 //! serving only when all data has been loaded (protocol rule 38).
 
+use meridian_causal::Incarnation;
+
 use super::keyspace_create::create_keyspace_as;
 use crate::api::request::{KeyspaceCreate, Response};
 use crate::catalog::feature_level::FeatureLevel;
@@ -62,6 +64,34 @@ fn next_epoch(catalog: &Catalog, original: u64) -> Result<u32, Error> {
         ),
     })?;
     Ok(next.into())
+}
+
+/// Deletes the unfinished restores in which a group has lost data since the catalog `before`.
+///
+/// Such a group has a new incarnation. The loader does not return to a shard that it has finished, so the keyspace
+/// would be published without those keys.
+pub(super) fn abandon_after_loss(catalog: &mut Catalog, before: &Catalog) {
+    if catalog.level < FeatureLevel::DISK_FAULTS {
+        return;
+    }
+
+    let incarnations = |keyspace: &Keyspace| -> Vec<Incarnation> {
+        keyspace
+            .groups
+            .iter()
+            .map(|group| group.incarnation)
+            .collect()
+    };
+    for earlier in before
+        .keyspaces
+        .values()
+        .filter(|keyspace| keyspace.restore_target().is_some())
+    {
+        let current = catalog.keyspaces.get(&earlier.id);
+        if current.is_some_and(|current| incarnations(current) != incarnations(earlier)) {
+            drop_keyspace(catalog, earlier.id);
+        }
+    }
 }
 
 pub(super) fn drop_keyspace(catalog: &mut Catalog, id: KeyspaceId) {

@@ -120,15 +120,20 @@ pub(super) fn recreate_lost_group(catalog: &mut Catalog, id: GroupId, revision: 
 /// Gives a group that runs on an outdated copy of its store a new incarnation. Has an effect only
 /// while the catalog has the incarnation `old`, so duplicates are ignored.
 ///
-/// In the home zone of a `snapshot` keyspace, writes acknowledged after the copy was made cannot be
-/// recovered, and the mirrors may be newer than the copy. Such a group therefore serves nothing
-/// until a mirror is promoted.
+/// The group is marked like one that has lost its disk, if another zone may have writes that the copy lacks. An `async`
+/// group then serves again once it has them, and the home zone of a `snapshot` keyspace once a mirror is promoted.
 pub(super) fn reincarnate(catalog: &mut Catalog, id: GroupId, old: Incarnation, nonce: u64) {
     let incarnation = replica_placement::new_incarnation(catalog, id, nonce);
     let keyspace = catalog.keyspaces.get(&id.keyspace);
-    let is_home = keyspace
-        .is_some_and(|keyspace| keyspace.policy.mode == Mode::Snapshot && has_opened(keyspace));
-    let has_lost_writes = is_home && catalog.level >= FeatureLevel::AGREED_TIME;
+    let has_lost_writes = keyspace
+        .filter(|keyspace| has_opened(keyspace))
+        .is_some_and(|keyspace| {
+            if catalog.level >= FeatureLevel::DISK_FAULTS {
+                keyspace.policy.zones.len() > 1 && should_mark_disk_lost(keyspace, id)
+            } else {
+                keyspace.policy.mode == Mode::Snapshot && catalog.level >= FeatureLevel::AGREED_TIME
+            }
+        });
     let group = group_mut(catalog, id).filter(|group| group.incarnation == old);
     if let Some(group) = group {
         group.incarnation = incarnation;

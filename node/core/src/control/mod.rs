@@ -321,6 +321,9 @@ impl ControlState {
     }
 
     fn set_catalog(&mut self, mut catalog: Catalog) {
+        if !self.injected_bugs.publish_after_lost_shard.is_on() {
+            keyspace_restore::abandon_after_loss(&mut catalog, &self.catalog);
+        }
         if catalog.supports_membership_changes() {
             nodes::reconcile(&mut catalog);
         }
