@@ -53,7 +53,11 @@ pub(crate) enum KeyspaceCommand {
         name: Option<String>,
     },
     /// List all keyspaces with their sizes and settings
-    List,
+    List {
+        /// List only the copies that a restore or `kv import --create` is loading, or has left behind
+        #[arg(long)]
+        unfinished: bool,
+    },
     /// Let a keyspace grant locks again after a zone has lost its data. Clients may still hold locks that were recorded in the lost
     /// data, so the keyspace rejects lock requests until those locks have expired. This command skips that wait. Use it only if no
     /// client still holds such a lock
@@ -72,6 +76,9 @@ pub(crate) enum KeyspaceCommand {
         /// Keyspace name
         #[arg(value_parser = parse::name)]
         name: String,
+        /// Delete the copy that a restore or `kv import --create` is loading under this name, or has left behind
+        #[arg(long)]
+        unfinished: bool,
         #[command(flatten)]
         confirm: ConfirmArgs,
     },

@@ -107,3 +107,44 @@ async fn restored_lww_keyspace_still_returns_only_the_newest_version() {
             .unwrap();
     }
 }
+
+#[tokio::test]
+async fn unfinished_keyspace_is_listed_until_it_is_given_up() {
+    let cluster = Cluster::start(&[1], &[]);
+    cluster.put_until_acknowledged(0, "k", "v").await;
+    let mut backups = BackupsClient::connect(cluster.url(0)).await.unwrap();
+    let begin = admin::RestoreBeginRequest {
+        name: "copy".into(),
+        ..Default::default()
+    };
+    let id = backups
+        .restore_begin(begin)
+        .await
+        .unwrap()
+        .into_inner()
+        .keyspace;
+    let expect_listed = async |expected: &[admin::UnfinishedKeyspace]| {
+        let list = async || {
+            let listed = cluster
+                .admin(0)
+                .await
+                .keyspace_list(admin::KeyspaceListRequest {})
+                .await;
+            let listed = listed.unwrap().into_inner().unfinished;
+            (listed == expected).then_some(()).ok_or(listed)
+        };
+        eventually(list).await.unwrap();
+    };
+
+    expect_listed(&[admin::UnfinishedKeyspace {
+        id,
+        name: "copy".into(),
+    }])
+    .await;
+    let end = admin::RestoreEndRequest {
+        keyspace: id,
+        give_up: true,
+    };
+    backups.restore_end(end).await.unwrap();
+    expect_listed(&[]).await;
+}

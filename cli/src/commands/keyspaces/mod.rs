@@ -12,6 +12,7 @@ mod options;
 pub(super) mod promote_mirror;
 mod sizes;
 mod split_checks;
+mod unfinished;
 
 use std::time::{Duration, Instant};
 
@@ -47,11 +48,12 @@ pub(crate) async fn run(app: &mut App<'_>, command: KeyspaceCommand) -> CommandR
             let name = app.keyspace_or_selected(name);
             show_one(app, &admin, &name).await
         }
-        KeyspaceCommand::List => {
-            let listed = control::read(&admin, |node| async move {
-                node.keyspace_list(wire::KeyspaceListRequest {}).await
-            });
-            sizes::show(app, &admin, &listed.await?.keyspaces).await
+        KeyspaceCommand::List { unfinished: true } => unfinished::show(app, &list(&admin).await?),
+        KeyspaceCommand::List { unfinished: false } => {
+            let listed = list(&admin).await?;
+            let status = sizes::show(app, &admin, &listed.keyspaces).await?;
+            unfinished::mention(app, &listed)?;
+            Ok(status)
         }
         KeyspaceCommand::Unlock {
             name,
@@ -60,23 +62,53 @@ pub(crate) async fn run(app: &mut App<'_>, command: KeyspaceCommand) -> CommandR
         } => unlock(app, &admin, name, zone, send).await,
         KeyspaceCommand::Delete {
             name,
-            confirm: send,
+            unfinished,
+            confirm,
         } => {
-            if confirm::should_prompt(app, send) {
-                let warning = deletion_warning(app, &admin, &name).await?;
-                confirm::prompt(app, &warning).await?;
+            let listed = list(&admin).await?;
+            let is_open = listed
+                .keyspaces
+                .iter()
+                .any(|keyspace| keyspace.name == name);
+            let copy = listed.unfinished.iter().find(|copy| copy.name == name);
+            match copy {
+                Some(copy) if unfinished || !is_open => {
+                    unfinished::delete(app, &admin, copy, confirm).await
+                }
+                None if unfinished => Err(unfinished::not_found(&name)),
+                Some(_) | None => delete(app, &admin, name, confirm).await,
             }
-            let request = wire::KeyspaceDeleteRequest { name };
-            let deleted = control::change(&admin, ResendPolicy::Never, |node| {
-                let request = request.clone();
-                async move { node.keyspace_delete(request).await }
-            });
-            deleted.await?;
-            control::await_propagation(app, &admin).await;
-            app.out.hint(&format!("keyspace {} deleted", request.name));
-            Ok(CommandStatus::Success)
         }
     }
+}
+
+async fn list(admin: &Admin) -> Result<wire::KeyspaceListResponse, Failure> {
+    let listed = control::read(admin, |node| async move {
+        node.keyspace_list(wire::KeyspaceListRequest {}).await
+    });
+    Ok(listed.await?)
+}
+
+async fn delete(
+    app: &mut App<'_>,
+    admin: &Admin,
+    name: String,
+    confirm_args: ConfirmArgs,
+) -> CommandResult {
+    if confirm::should_prompt(app, confirm_args) {
+        let warning = deletion_warning(app, admin, &name).await?;
+        confirm::prompt(app, &warning).await?;
+    }
+
+    let request = wire::KeyspaceDeleteRequest { name };
+    let deleted = control::change(admin, ResendPolicy::Never, |node| {
+        let request = request.clone();
+        async move { node.keyspace_delete(request).await }
+    });
+    deleted.await?;
+    control::await_propagation(app, admin).await;
+    app.out.hint(&format!("keyspace {} deleted", request.name));
+    Ok(CommandStatus::Success)
 }
 
 /// Runs `kv keyspace alter`. Some options have a call of their own.

@@ -169,38 +169,90 @@ async fn records_beyond_the_quota_are_rejected() {
     fixture.assert_nothing_created(1);
 }
 
+const IMPORT: &str = "import a.csv --create -k new --sort-dir .";
+
+/// Runs `IMPORT`, and sends it `signal` during its load.
+async fn interrupted_import(signal: Signal) -> Fixture {
+    let fixture = Fixture::new().await;
+    fixture.write("a.csv", "key,value\na,1\n");
+    let load_called = {
+        let backups = &mut fixture.node.state.lock().unwrap().backups;
+        backups.writes_to_drop = usize::MAX;
+        Arc::clone(&backups.load_called)
+    };
+
+    let arguments: Vec<_> = IMPORT.split(' ').collect();
+    let mut child = fixture
+        .node
+        .command(fixture.dir.path(), &arguments)
+        .spawn()
+        .unwrap();
+    load_called.notified().await;
+    kill_process(
+        Pid::from_raw(child.id().unwrap().cast_signed()).unwrap(),
+        signal,
+    )
+    .unwrap();
+    assert!(!child.wait().await.unwrap().success());
+    fixture
+}
+
 #[tokio::test]
 async fn interrupted_import_leaves_no_file_and_can_be_repeated() {
     for (signal, aborted) in [(Signal::INT, 1), (Signal::KILL, 0)] {
-        let fixture = Fixture::new().await;
-        fixture.write("a.csv", "key,value\na,1\n");
-        let load_called = {
-            let backups = &mut fixture.node.state.lock().unwrap().backups;
-            backups.writes_to_drop = usize::MAX;
-            Arc::clone(&backups.load_called)
-        };
-
-        let line = "import a.csv --create -k new --sort-dir .";
-        let arguments: Vec<_> = line.split(' ').collect();
-        let mut child = fixture
-            .node
-            .command(fixture.dir.path(), &arguments)
-            .spawn()
-            .unwrap();
-        load_called.notified().await;
-        kill_process(
-            Pid::from_raw(child.id().unwrap().cast_signed()).unwrap(),
-            signal,
-        )
-        .unwrap();
-        assert!(!child.wait().await.unwrap().success());
+        let fixture = interrupted_import(signal).await;
 
         fixture.assert_nothing_created(aborted);
         assert_eq!(std::fs::read_dir(fixture.dir.path()).unwrap().count(), 1);
         fixture.node.state.lock().unwrap().backups.writes_to_drop = 0;
-        fixture.kv(0, line).await;
+        fixture.kv(0, IMPORT).await;
         assert_eq!(fixture.created("new"), ["a=1"]);
     }
+}
+
+#[tokio::test]
+async fn copy_that_a_killed_import_leaves_is_listed_and_can_be_deleted() {
+    for delete in [
+        "keyspace delete new --yes",
+        "keyspace delete new --yes --unfinished",
+    ] {
+        let fixture = interrupted_import(Signal::KILL).await;
+        let listed = fixture.kv(0, "keyspace list").await.stdout;
+        assert!(String::from_utf8_lossy(&listed).contains("kv keyspace delete new --unfinished"));
+        assert_eq!(
+            fixture.kv(0, "keyspace list --unfinished").await.stdout,
+            b"new\n"
+        );
+
+        fixture.kv(0, delete).await;
+        fixture.assert_nothing_created(1);
+    }
+}
+
+#[tokio::test]
+async fn open_keyspace_is_never_deleted_as_an_unfinished_one() {
+    let fixture = Fixture::new().await;
+    let output = fixture
+        .kv(1, "keyspace delete default --yes --unfinished")
+        .await;
+    assert!(stderr_text(&output).contains("no restore or import of default is unfinished"));
+}
+
+#[tokio::test]
+async fn import_fails_if_a_finished_shard_is_lost() {
+    let fixture = Fixture::new().await;
+    fixture.write("a.csv", "key,value\na,1\n");
+    fixture
+        .node
+        .state
+        .lock()
+        .unwrap()
+        .backups
+        .loses_finished_shard = true;
+
+    let output = fixture.kv(1, IMPORT).await;
+    assert!(stderr_text(&output).contains("lost shard 0 after it was loaded"));
+    fixture.assert_nothing_created(1);
 }
 
 #[tokio::test]

@@ -38,6 +38,8 @@ pub(crate) struct BackupState {
     pub(crate) load_error: Option<fn() -> Status>,
     /// The number of upcoming flushes at which the shard loses its sorted stream, as with its disk.
     pub(crate) flushes_to_lose: usize,
+    /// Whether shard 0 is lost as soon as it is finished.
+    pub(crate) loses_finished_shard: bool,
     /// The number of versions that `RestoreLoad` has made readable.
     pub(crate) versions_loaded: usize,
     /// Notified by each `RestoreLoad`.
@@ -57,6 +59,29 @@ pub(crate) struct BackupState {
     pub(crate) aborted: usize,
 }
 
+impl BackupState {
+    pub(crate) fn unfinished(&self) -> Vec<admin::UnfinishedKeyspace> {
+        let pending = self.pending.iter();
+        pending
+            .map(|(id, restore)| admin::UnfinishedKeyspace {
+                id: *id,
+                name: restore.name.clone(),
+            })
+            .collect()
+    }
+
+    /// Returns the op id floor of the shard after `write`.
+    fn raise_op_floor(&mut self, write: &admin::RestoreWriteRequest) -> u64 {
+        let is_kept = !(self.loses_finished_shard && write.shard == 0);
+        let Some(pending) = self.pending.get_mut(&write.keyspace).filter(|_| is_kept) else {
+            return write.op_floor_ms;
+        };
+        let floor = pending.op_floors.entry(write.shard).or_default();
+        *floor = write.op_floor_ms.max(*floor);
+        *floor
+    }
+}
+
 type VersionsByKey = BTreeMap<Vec<u8>, Vec<admin::BackupVersion>>;
 
 #[derive(Default)]
@@ -65,6 +90,7 @@ struct PendingRestore {
     shards: u32,
     versions: VersionsByKey,
     sorted: BTreeMap<u32, SortedStream>,
+    op_floors: BTreeMap<u32, u64>,
     /// The sequence number of the last version that the restore has received, for each shard and
     /// each zone in which versions were originally written.
     received: BTreeMap<(u32, String), u64>,
@@ -307,8 +333,9 @@ impl Backups for MockNode {
         request: Request<admin::RestoreWriteRequest>,
     ) -> UnaryResult<admin::RestoreWriteResponse> {
         let write = request.into_inner();
-        let op_floor_ms = write.op_floor_ms;
-        let received = self.state.lock().unwrap().apply_restore_write(write)?;
+        let mut state = self.state.lock().unwrap();
+        let op_floor_ms = state.backups.raise_op_floor(&write);
+        let received = state.apply_restore_write(write)?;
         Ok(Response::new(admin::RestoreWriteResponse {
             received,
             op_floor_ms,

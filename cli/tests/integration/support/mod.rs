@@ -530,8 +530,11 @@ impl Admin for MockNode {
         &self,
         _: Request<admin::KeyspaceListRequest>,
     ) -> UnaryResult<admin::KeyspaceListResponse> {
-        let keyspaces = vec![self.state.lock().unwrap().keyspace.clone()];
-        Ok(Response::new(admin::KeyspaceListResponse { keyspaces }))
+        let state = self.state.lock().unwrap();
+        Ok(Response::new(admin::KeyspaceListResponse {
+            keyspaces: vec![state.keyspace.clone()],
+            unfinished: state.backups.unfinished(),
+        }))
     }
 
     async fn keyspace_alter(

@@ -429,8 +429,16 @@ impl Admin for AdminService {
         _request: Request<pb::KeyspaceListRequest>,
     ) -> Result<Response<pb::KeyspaceListResponse>, Status> {
         let catalog = self.calls.cluster.catalog();
-        let keyspaces = keyspaces_to_wire(&catalog);
-        Ok(Response::new(pb::KeyspaceListResponse { keyspaces }))
+        let unfinished = catalog.keyspaces.values().filter_map(|keyspace| {
+            Some(pb::UnfinishedKeyspace {
+                id: keyspace.id.0.into(),
+                name: keyspace.restore_target()?.to_owned(),
+            })
+        });
+        Ok(Response::new(pb::KeyspaceListResponse {
+            keyspaces: keyspaces_to_wire(&catalog),
+            unfinished: unfinished.collect(),
+        }))
     }
 
     async fn keyspace_alter(
