@@ -57,6 +57,7 @@ mod recovery_steps;
 mod replica;
 mod replication;
 mod requests;
+pub mod salvage;
 #[cfg(any(test, feature = "injected-bugs"))]
 pub mod scripted;
 pub mod scrub;

@@ -32,6 +32,12 @@ const INITIAL_FORMAT: u32 = 1;
 /// The format of a directory whose store may have a journal. It is the newest that this release can read.
 const FORMAT: u32 = 2;
 
+/// What the storage engine must know about the core's records.
+pub(crate) const RECORD_LAYOUT: RecordLayout = RecordLayout {
+    locate: value_locator::locate,
+    is_stream_key: streams::is_stream_key,
+};
+
 /// The interval between attempts to lock a directory that another process still holds.
 const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -235,13 +241,9 @@ fn random_store_id(path: &Path) -> Result<String, DataDirError> {
 
 /// Opens the store of the data directory at `path`.
 pub fn open_store(path: &Path, options: &RocksOptions) -> Result<DiskEngine, StorageError> {
-    let layout = RecordLayout {
-        locate: value_locator::locate,
-        is_stream_key: streams::is_stream_key,
-    };
     let format_file = path.join("FORMAT");
     let raise_format = move || write_atomically(&format_file, format!("{FORMAT}\n").as_bytes());
-    DiskEngine::open(path.join("store"), options, layout, raise_format)
+    DiskEngine::open(path.join("store"), options, RECORD_LAYOUT, raise_format)
 }
 
 /// Returns whether a node has been started on the data directory at `path`.

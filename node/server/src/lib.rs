@@ -42,6 +42,7 @@ pub mod peer_service;
 pub mod rebuild;
 pub mod redis_state;
 pub mod reports;
+pub mod salvage;
 pub mod scrub;
 pub mod service;
 pub mod status;

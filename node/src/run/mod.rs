@@ -44,6 +44,7 @@ use meridian_node_server::metrics::Metrics;
 use meridian_node_server::monitors;
 use meridian_node_server::redis_state::RedisState;
 use meridian_node_server::reports::catch_up_progress::CatchUpReports;
+use meridian_node_server::salvage::{self, SalvageError};
 use meridian_node_server::status::LocalStatus;
 use meridian_node_server::status::rebuild::RebuildState;
 use meridian_node_server::support::task::AbortOnDrop;
@@ -80,6 +81,9 @@ pub enum RunError {
     /// The store could not be opened.
     #[error("cannot open the store: {0}{advice}", advice = advice(.0))]
     Store(#[from] StorageError),
+    /// The store could not be salvaged.
+    #[error("cannot salvage the store, whose files are kept: {0}")]
+    Salvage(#[from] SalvageError),
     /// One of the cores failed to start.
     #[error(transparent)]
     Core(#[from] CoreStartError),
@@ -107,21 +111,17 @@ pub enum RunError {
 }
 
 /// Returns the recovery instructions to append to the message of a storage error.
-///
-/// The advice for a torn WAL relies on this: a write that succeeds while this node is down is on a
-/// quorum of the other nodes, and so are all earlier writes.
 const fn advice(error: &StorageError) -> &'static str {
     match error {
-        StorageError::Torn { .. } => {
-            ". To recover, leave this node stopped and check that its zone still accepts writes. If it does, the other nodes have \
-             every acknowledged write, and you can start this node once with --accept-torn-log to discard the incomplete end of the \
-             WAL"
+        StorageError::Torn { .. } | StorageError::DamagedJournal { .. } => {
+            ". To recover, start this node once with --salvage. It keeps the intact data and the original files, reports what is \
+             lost, and fetches what the other nodes have. See \"Damaged store\" in docs/operations/lost-node.md"
         }
         StorageError::MissingValueFiles { .. } => {
-            ". No record was changed. Restore the missing files to store/values in the data directory. If you cannot, move the data \
-             directory aside and start the node with an empty one, as you would after a disk failure"
+            ". No record was changed. Restore the missing files to store/values in the data directory. If you cannot, start this \
+             node once with --salvage, which keeps all other data"
         }
-        StorageError::Corruption { .. } | StorageError::DamagedJournal { .. } => {
+        StorageError::Corruption { .. } => {
             ". To recover, move the data directory aside, and follow \"Lost disk or machine\" in \
              docs/operations/lost-node.md"
         }
@@ -208,11 +208,20 @@ async fn serve(config: NodeConfig) -> Result<AfterStop, RunError> {
         &config.node.name,
         LOCK_TIMEOUT,
     )?);
+    salvage::finish(&config.data).map_err(SalvageError::from)?;
     let mut config = damage_recovery::prepare(config)?;
     let max_connections = fd_budget::allocate(config.cluster.nodes.len());
     config.store.tables_open_max = max_connections.tables;
 
-    let engine: Arc<dyn Engine> = match datadir::open_store(&config.data, &config.store) {
+    let mut opened = datadir::open_store(&config.data, &config.store);
+    if let Err(error) = &opened
+        && config.salvage
+        && salvage::is_salvageable(error)
+    {
+        salvage::run(&config.data, config.node.id, &config.store, error)?;
+        opened = datadir::open_store(&config.data, &config.store);
+    }
+    let engine: Arc<dyn Engine> = match opened {
         Ok(engine) => Arc::new(engine),
         Err(error) => return damage_recovery::after_open_failure(&config, &tls, error).await,
     };

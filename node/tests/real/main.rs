@@ -22,6 +22,7 @@ mod cluster;
 #[cfg(test)]
 mod connections;
 #[cfg(test)]
+mod damaged_journal;
 mod damaged_values;
 #[cfg(test)]
 mod disk_loss;

@@ -186,7 +186,7 @@ async fn node_with_a_damaged_journal_reports_it_and_is_rebuilt() {
     damage_journal(&cluster);
     cluster.spawn(0);
     expect_rebuilt(&cluster, 0).await;
-    assert!(cluster.log(0).contains("fsynced writes are damaged"));
+    assert!(cluster.log(0).contains("acknowledged are damaged"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -196,7 +196,7 @@ async fn only_node_does_not_start_with_a_damaged_journal() {
     damage_journal(&cluster);
     let (code, log) = run_to_exit(cluster.command(0));
     assert_eq!(code, Some(1));
-    assert!(log.contains("fsynced writes are damaged"), "{log}");
+    assert!(log.contains("acknowledged are damaged"), "{log}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -40,6 +40,7 @@ const LAYERS: &[&str] = &[
     "cancel_waiters",
     "core",
     "recovery_steps",
+    "salvage",
     "turn",
     "timers",
     "audit",

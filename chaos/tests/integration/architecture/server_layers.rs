@@ -11,6 +11,7 @@ const LAYERS: &[&str] = &[
     "memory",
     "config",
     "datadir",
+    "salvage",
     "api_error",
     "cluster",
     "status",

@@ -82,10 +82,10 @@ pub struct Args {
     /// Allow `kv fault` to block, delay and drop messages between zones. For testing only.
     #[arg(long, env = "KV_NODE_ALLOW_FAULT_INJECTION", value_parser = parse_bool)]
     pub allow_fault_injection: bool,
-    /// Start even if the end of the write-ahead log is damaged, and discard the damaged writes. Use this for one start only, and
-    /// only if the node's startup error suggests it.
-    #[arg(long)]
-    pub accept_torn_log: bool,
+    /// If the store cannot be opened, continue with its intact data, keep the original files, and report what is lost. Use this for
+    /// one start only, and only if the node's startup error suggests it.
+    #[arg(long, alias = "accept-torn-log")]
+    pub salvage: bool,
     /// Number of core threads, which run the shards' Raft groups (default: one per CPU).
     #[arg(long, env = "KV_NODE_CORE_THREADS", value_name = "N")]
     pub core_threads: Option<u32>,

@@ -134,6 +134,8 @@ pub struct NodeConfig {
     pub manual_upgrade: bool,
     /// Options of the RocksDB store.
     pub store: meridian_storage::RocksOptions,
+    /// Whether a store that cannot be opened is salvaged.
+    pub salvage: bool,
     /// How long open requests may take to finish during shutdown.
     pub drain_timeout: Duration,
     /// How long the node keeps serving after SIGTERM.
@@ -233,10 +235,8 @@ impl NodeConfig {
                 ..file.timing.validate()?
             },
             manual_upgrade: file.upgrade.by_hand,
-            store: meridian_storage::RocksOptions {
-                accept_torn_log: args.accept_torn_log,
-                ..file.store.validate(&memory.default_store())?
-            },
+            store: file.store.validate(&memory.default_store())?,
+            salvage: args.salvage,
             drain_timeout: shutdown_time("drain_ms", file.drain_ms)?,
             stop_delay: shutdown_time("--stop-delay-ms", args.stop_delay_ms)?,
             join_peers: args.join_peers.clone(),

@@ -164,7 +164,7 @@ fn missing_and_extra_rows_of_the_configuration_reference_are_detected() {
         ("drain_ms", "stop_ms"),
         ("store.wal_bytes", "store.wal"),
         ("node.peer_addr", "node.rack"),
-        ("--accept-torn-log", "--repair"),
+        ("--salvage", "--repair"),
     ] {
         let edited = page.replace(&format!("\n| `{key}` |"), &format!("\n| `{wrong}` |"));
         let expected = [
