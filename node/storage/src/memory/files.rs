@@ -106,6 +106,16 @@ impl MemoryFiles {
         }
     }
 
+    /// Replaces the contents of file `number` from `offset` on with zeros, whether they were synced or not.
+    pub fn zero_from(&self, number: u32, offset: usize) {
+        if let Some(file) = self.files.lock().get_mut(&number) {
+            file.bytes
+                .iter_mut()
+                .skip(offset)
+                .for_each(|byte| *byte = 0);
+        }
+    }
+
     /// Returns whether [`MemoryFiles::corrupt`] has flipped a byte in `range` of the file `number`.
     pub fn is_corrupted(&self, number: u32, range: Range<u32>) -> bool {
         let is_in_range =

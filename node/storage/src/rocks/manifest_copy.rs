@@ -134,6 +134,16 @@ impl ManifestCopy {
     }
 }
 
+impl Drop for ManifestCopy {
+    /// Copies the edits with which RocksDB has closed the database.
+    fn drop(&mut self) {
+        let is_following = self.followed.get_mut().is_some();
+        if is_following && let Err(error) = self.update() {
+            tracing::warn!(%error, "cannot copy the end of the manifest");
+        }
+    }
+}
+
 /// Restores the manifest in `dir` and the file that names it, as far as the copy has them.
 pub(super) fn repair_manifest(dir: &Path) -> Result<(), StorageError> {
     let copy = read_if_possible(&dir.join(COPY_FILE));

@@ -10,6 +10,7 @@
 
 mod background_reads;
 mod conformance;
+mod damaged_directories;
 mod journal_crashes;
 mod journal_faults;
 mod journal_fixture;
