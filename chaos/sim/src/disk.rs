@@ -4,12 +4,14 @@
 //! The size thresholds for values and files are tiny, so a few simulated seconds exercise behavior
 //! that needs gigabytes on a real disk.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use az::SaturatingAs;
 use meridian_causal::parse_integer;
+use meridian_core::Error;
 use meridian_core::config::InjectedBugs;
+use meridian_core::ids::NodeId;
 use meridian_core::log::{streams, value_locator};
 use meridian_storage::{
     Batch, Durability, Engine, FileBackend, InjectedJournalBugs, InjectedValueBugs, JournalEngine,
@@ -39,14 +41,20 @@ pub struct SimDisk {
     engine: Arc<ValueLogEngine>,
     injected_bugs: InjectedBugs,
     writes: u64,
+    /// The part of the journal that the next crash loses, although it is synced.
+    doomed_tail: Option<DoomedTail>,
 }
 
-fn open_journal(
-    records: &Arc<MemoryEngine>,
-    segments: &Arc<MemoryFiles>,
-    mark: &Arc<MemoryMark>,
-) -> Arc<JournalEngine> {
-    let options = JournalOptions {
+/// Everything that a node's journal has written since some moment.
+#[derive(Clone, Debug)]
+pub struct DoomedTail {
+    node: NodeId,
+    /// The length of each segment at that moment.
+    lengths: BTreeMap<u32, u64>,
+}
+
+fn journal_options(injected_bugs: InjectedBugs) -> JournalOptions {
+    JournalOptions {
         is_stream_key: streams::is_stream_key,
         locate: value_locator::locate,
         value_bytes_min: 16,
@@ -54,17 +62,21 @@ fn open_journal(
         segment_bytes: 32 << 10,
         budget_bytes: 128 << 10,
         stream_records_max: 1 << 10,
-        injected_bugs: InjectedJournalBugs::default(),
-    };
-    #[expect(clippy::expect_used, reason = "the panic fails the run")]
-    let journal = JournalEngine::open(
-        Arc::clone(records) as _,
-        Arc::clone(segments) as _,
-        Arc::clone(mark) as _,
-        options,
-    )
-    .expect("a journal must open after any crash");
-    Arc::new(journal)
+        injected_bugs: InjectedJournalBugs {
+            ignore_sync_mark: injected_bugs.ignore_sync_mark,
+            ..InjectedJournalBugs::default()
+        },
+    }
+}
+
+fn open_journal(
+    records: &Arc<MemoryEngine>,
+    segments: &Arc<MemoryFiles>,
+    mark: &Arc<MemoryMark>,
+    injected_bugs: InjectedBugs,
+) -> Result<Arc<JournalEngine>, StorageError> {
+    let (records, segments, mark) = (Arc::clone(records), Arc::clone(segments), Arc::clone(mark));
+    JournalEngine::open(records, segments, mark, journal_options(injected_bugs)).map(Arc::new)
 }
 
 fn open_engine(
@@ -99,7 +111,9 @@ impl SimDisk {
     pub fn new(injected_bugs: InjectedBugs) -> Self {
         let (records, files, segments) = (Arc::default(), Arc::default(), Arc::default());
         let mark = Arc::default();
-        let journal = open_journal(&records, &segments, &mark);
+        #[expect(clippy::expect_used, reason = "the panic fails the run")]
+        let journal = open_journal(&records, &segments, &mark, injected_bugs)
+            .expect("an empty journal must open");
         Self {
             engine: open_engine(&journal, &files, injected_bugs),
             journal,
@@ -109,6 +123,7 @@ impl SimDisk {
             files,
             injected_bugs,
             writes: 0,
+            doomed_tail: None,
         }
     }
 
@@ -220,14 +235,71 @@ impl SimDisk {
 
         let kept = self.crash_tables(rng);
         self.files.crash();
-        self.mark.crash(!is_torn);
-        self.journal = open_journal(&self.records, &self.segments, &self.mark);
-        self.engine = open_engine(&self.journal, &self.files, self.injected_bugs);
+        self.mark.crash(!is_torn || self.doomed_tail.is_some());
+        #[expect(clippy::expect_used, reason = "the panic fails the run")]
+        self.reopen().expect("a store must open after any crash");
         if had_journal {
             unsynced * usize::from(self.engine.synced_to() == synced_to)
         } else {
             unsynced - kept
         }
+    }
+
+    /// Opens the store after a crash. If a lost tail prevents that, salvages it as an operator would.
+    fn reopen(&mut self) -> Result<(), Error> {
+        let doomed = self.doomed_tail.take();
+        if let Some(tail) = &doomed {
+            for (number, _) in self.segments.list()? {
+                let intact = tail.lengths.get(&number).copied().unwrap_or(0);
+                self.segments.zero_from(number, intact.saturating_as());
+            }
+        }
+
+        let open = || {
+            open_journal(
+                &self.records,
+                &self.segments,
+                &self.mark,
+                self.injected_bugs,
+            )
+        };
+        let (journal, salvaged) = match (open(), doomed) {
+            (Err(StorageError::DamagedJournal { .. }), Some(tail)) => {
+                let (records, segments, mark) = (
+                    Arc::clone(&self.records),
+                    Arc::clone(&self.segments),
+                    Arc::clone(&self.mark),
+                );
+                let loss = JournalEngine::salvage(
+                    records,
+                    segments,
+                    mark,
+                    journal_options(self.injected_bugs),
+                )?;
+                (open()?, Some((tail.node, loss)))
+            }
+            (opened, _) => (opened?, None),
+        };
+
+        self.engine = open_engine(&journal, &self.files, self.injected_bugs);
+        self.journal = journal;
+        if let Some((node, loss)) = salvaged {
+            meridian_core::salvage::prepare(&*self.engine, node, &loss)?;
+        }
+        Ok(())
+    }
+
+    /// Returns the tail that begins at the current end of the journal of `node`, if this disk has a journal.
+    pub fn begin_tail(&self, node: NodeId) -> Option<DoomedTail> {
+        let lengths = self.segments.list().ok()?.into_iter().collect();
+        self.journal
+            .is_active()
+            .then_some(DoomedTail { node, lengths })
+    }
+
+    /// Makes the next crash replace `tail` with zeros.
+    pub fn doom(&mut self, tail: DoomedTail) {
+        self.doomed_tail = Some(tail);
     }
 
     /// Returns the number of unsynced writes to the tables that survive.

@@ -193,6 +193,12 @@ pub enum InjectedBug {
     ShareLinkQueue,
     /// Senders treat messages that are queued on a slow link as lost.
     IgnoreLinkDelays,
+    /// A replica that has lost synced entries keeps its vote.
+    VoteAfterLostTail,
+    /// A journal that has lost synced frames opens as if its tail were torn.
+    IgnoreSyncMark,
+    /// A restore continues although one of its groups has lost data.
+    PublishAfterLostShard,
     /// A recovery discards the entries that a surviving replica does not know to be committed.
     RecoverDropsTail,
     /// The survivors of a recovery keep accepting messages from the lost nodes.
@@ -284,6 +290,9 @@ impl InjectedBug {
             Self::RepairWithoutQuorum => &mut bugs.repair_without_quorum,
             Self::EraseRetainedCopies => &mut bugs.erase_retained_copies,
             Self::UnfilledReplicaServes => &mut bugs.unfilled_replica_serves,
+            Self::VoteAfterLostTail => &mut bugs.vote_after_lost_tail,
+            Self::IgnoreSyncMark => &mut bugs.ignore_sync_mark,
+            Self::PublishAfterLostShard => &mut bugs.publish_after_lost_shard,
             Self::EraseBeforeSnapshot => &mut bugs.erase_before_snapshot,
             Self::OmitLastDifference => &mut bugs.omit_last_difference,
             Self::LoadBeforeSync => &mut bugs.load_before_sync,

@@ -140,6 +140,8 @@ impl RunStats {
         self.fail += other.fail;
         self.info += other.info;
         self.batches_lost += other.batches_lost;
+        self.tails_lost += other.tails_lost;
+        self.restore_disks_lost += other.restore_disks_lost;
         self.anti_entropy_rounds += other.anti_entropy_rounds;
         self.snapshots += other.snapshots;
         self.values_damaged += other.values_damaged;
@@ -252,6 +254,7 @@ impl RunStats {
             format!(
                 "events={} messages={} leaders-elected={} read-leases-checked={} anti-entropy-rounds={} raft-snapshots-installed={} values-corrupted={} \
                  corruption-detections={} mirror-reads-checked={} mirror-snapshots-checked={} write-batches-lost-in-crashes={} \
+                 journal-tails-lost={} disks-lost-in-restores={} \
                  simulated={seconds}s longest-recovery={}ms",
                 self.events,
                 self.messages,
@@ -264,6 +267,8 @@ impl RunStats {
                 self.mirror_reads,
                 self.generations,
                 self.batches_lost,
+                self.tails_lost,
+                self.restore_disks_lost,
                 self.settled_ns / crate::rng::MS
             ),
         ];

@@ -214,6 +214,19 @@ impl RestoreClient {
         self.keyspace
     }
 
+    /// Returns whether some zone has all of some stream, while the keyspace is not published yet.
+    pub fn is_partly_loaded(&self) -> bool {
+        let mut started = self.received.keys();
+        !self.is_finished && started.any(|(zone, stream)| self.has_stream(*zone, *stream))
+    }
+
+    /// Starts again, as an operator does after the cluster has abandoned the restore.
+    pub fn restart(&mut self) {
+        self.keyspace = None;
+        self.received.clear();
+        self.loaded.clear();
+    }
+
     /// Returns the requests that can be sent now.
     pub fn ready_steps(&self) -> Vec<RestoreStep> {
         if self.keyspace.is_none() {

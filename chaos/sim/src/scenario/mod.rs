@@ -35,7 +35,7 @@ pub use zone_retirement::{ZoneFailure, ZoneRetirement};
 
 use crate::fault_script::FaultScript;
 use crate::nemesis::FaultKind;
-use crate::rng::{RandomDraws, RngStreams, SEC};
+use crate::rng::{MS, RandomDraws, RngStreams, SEC};
 use cluster_changes::{
     draw_absent, draw_alters, draw_disk_poll_ns, draw_expiry, draw_members, draw_snapshot_policy,
     draw_sole_disk_loss, draw_stale_disks, draw_sync_policy,
@@ -79,6 +79,12 @@ const DISK_FULL_SHARE: f64 = 0.5;
 const WAN_FAULTS_SHARE: f64 = 0.6;
 /// The fraction of seeds whose faults may end early.
 const EARLY_END_SHARE: f64 = 0.75;
+/// Fraction of runs in which a disk loses the synced end of its journal. It takes the place of a wipe.
+const LOST_TAIL_SHARE: f64 = 0.4;
+
+/// Fraction of the runs with backups that destroy a disk during the restore.
+const RESTORE_LOSS_SHARE: f64 = 0.5;
+
 /// The fraction of seeds with a size quota.
 const QUOTA_SHARE: f64 = 0.15;
 /// The error in a clock's rate that read leases tolerate, in parts per million.
@@ -138,6 +144,10 @@ pub struct Scenario {
     /// If set, the only node of a zone loses its disk. The values are the index of the node and the
     /// time.
     pub sole_disk_loss: Option<(usize, u64)>,
+    /// The time from which a disk may lose the synced end of its journal.
+    pub lost_tail_ns: Option<u64>,
+    /// Whether a disk is destroyed while the latest backup is restored.
+    pub loses_disk_in_restore: bool,
     /// If set, a zone is permanently lost, and an operator then retires it.
     pub retirement: Option<ZoneRetirement>,
     /// If set, nodes stay down for so long that the cluster replaces them.
@@ -373,6 +383,11 @@ impl Scenario {
             },
             disk_poll_ns,
             sole_disk_loss: sole_disk_loss.filter(|_| is_static_async && retirement.is_none()),
+            lost_tail_ns: draw_lost_tail_ns(options, streams)
+                .filter(|_| disk_poll_ns.is_none() && retirement.is_none()),
+            loses_disk_in_restore: streams
+                .stream("scenario.restore-loss", 0)
+                .chance(RESTORE_LOSS_SHARE),
             retirement,
             backup_pause_ns: options
                 .backups
@@ -399,6 +414,13 @@ impl Scenario {
             script: FaultScript::new(),
         }
     }
+}
+
+/// Decides whether and when a disk loses the synced end of its journal.
+fn draw_lost_tail_ns(options: &RunOptions, streams: RngStreams) -> Option<u64> {
+    let mut rng = streams.stream("scenario.lost-tail", 0);
+    let at_ms = options.seconds * rng.between(80, 400);
+    rng.chance(LOST_TAIL_SHARE).then_some(at_ms * MS)
 }
 
 /// Draws the level of a release from which a cluster can be upgraded to this one.

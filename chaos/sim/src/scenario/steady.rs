@@ -51,6 +51,8 @@ pub(super) fn without_faults(mut scenario: Scenario) -> Scenario {
         changes_members: false,
         disk_poll_ns: None,
         sole_disk_loss: None,
+        lost_tail_ns: None,
+        loses_disk_in_restore: false,
         retirement: None,
         deaths: None,
         absent: BTreeSet::new(),

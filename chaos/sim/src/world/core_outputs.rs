@@ -282,6 +282,9 @@ impl World {
             // Expected in a retired zone: other zones attribute more writes to it than it ever
             // made.
             OperatorNotice::Damaged { .. } if self.is_in_lost_zone(node) => {}
+            // Its peers may remember a progress that it has lost.
+            OperatorNotice::Damaged { detail }
+                if self.node_with_lost_tail == Some(node) && detail.contains("outdated copy") => {}
             OperatorNotice::Damaged { detail }
                 if self.corruption.has_affected(node) && detail.starts_with(CORRUPTION_PREFIX) =>
             {

@@ -45,13 +45,10 @@ impl World {
 
     /// Returns whether the health reports of all nodes together show that every replica is
     /// complete.
-    fn is_fully_replicated(&self) -> bool {
+    pub(super) fn is_fully_replicated(&self) -> bool {
         let machines = (0..self.nodes.len()).filter(|node| self.is_member(*node));
         let machines: Vec<_> = machines.filter_map(|node| self.nodes.get(node)).collect();
-        let catalogs = machines.iter().filter_map(|machine| machine.catalog());
-        let Some(newest) = catalogs.max_by_key(|catalog| catalog.revision) else {
-            return false;
-        };
+        let newest = self.newest_running_catalog();
         let reports = machines
             .iter()
             .filter_map(|machine| Some((machine.id, machine.replica_health()?)));

@@ -51,6 +51,7 @@ impl World {
         self.schedule_death_step();
         self.schedule_scrub_step();
         self.schedule_zone_disk_loss();
+        self.schedule_lost_tail();
         self.schedule_zone_loss();
         self.queue.at(self.nemesis.first_fault_at(), Event::Nemesis);
         self.queue.at(self.scenario.duration_ns, Event::Heal);

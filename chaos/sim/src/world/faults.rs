@@ -5,6 +5,7 @@ use meridian_core::catalog::Mode;
 
 use super::World;
 use super::event::Event;
+use super::lost_tail::TailLoss;
 use crate::cluster_clock::SimClusterClock;
 use crate::nemesis::{FaultAction, FaultKind};
 use crate::network::Network;
@@ -47,6 +48,10 @@ pub(super) enum FaultStep {
         /// It is `None` in the first step, before clients are blocked from the node.
         deadline: Option<u64>,
     },
+    /// Runs the first step of `lost_tail`.
+    BeginTail,
+    /// Runs its last step.
+    LoseTail(Box<TailLoss>),
     /// Installs the original or the newest disk in a node whose disk was replaced.
     SwapDisk {
         /// The index of the node.
@@ -103,9 +108,7 @@ impl World {
             fault,
             FaultAction::Wipe { .. } | FaultAction::WipeZone { .. } | FaultAction::StaleDisk { .. }
         );
-        if loses_disk
-            && (!self.wiped.is_empty() || self.deaths.has_permanent_death() || self.has_rebuilds())
-        {
+        if loses_disk && self.has_lost_disk() {
             return;
         }
         if let FaultAction::WipeZone { nodes } = &fault
@@ -131,6 +134,11 @@ impl World {
         }
         *self.stats.faults.entry(kind).or_default() += 1;
         self.apply_fault(fault);
+    }
+
+    /// Returns whether the run has already used up the one loss of data that every group survives.
+    pub(super) fn has_lost_disk(&self) -> bool {
+        !self.wiped.is_empty() || self.deaths.has_permanent_death() || self.has_rebuilds()
     }
 
     /// Applies a fault and schedules its remaining steps.
@@ -340,6 +348,8 @@ impl World {
             }
             FaultStep::RemoveDisk(_) | FaultStep::SwapDisk { .. } => {}
             FaultStep::LoseOnlyDisk { node, deadline } => self.lose_only_disk(node, deadline),
+            FaultStep::BeginTail => self.begin_tail(),
+            FaultStep::LoseTail(loss) => self.lose_tail(*loss),
             FaultStep::EndSlowDisk(node) => {
                 if let Some(machine) = self.nodes.get_mut(node) {
                     machine.disk_slowdown = 1;

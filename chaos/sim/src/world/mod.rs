@@ -33,6 +33,7 @@ mod faults;
 mod final_state;
 mod liveness;
 mod lock_clients;
+mod lost_tail;
 mod membership;
 mod mirror_move_check;
 mod mixed_versions;
@@ -114,6 +115,10 @@ pub struct RunStats {
     pub marks: MarkCounts,
     /// Number of write batches lost in crashes.
     pub batches_lost: u64,
+    /// Number of disks that have lost the synced end of their journal.
+    pub tails_lost: u64,
+    /// Number of disks that were destroyed during a restore.
+    pub restore_disks_lost: u64,
     /// Number of anti-entropy rounds started.
     pub anti_entropy_rounds: u64,
     /// Number of Raft snapshots installed.
@@ -211,6 +216,8 @@ pub struct World {
     synced_revision: u64,
     /// The nodes that lost their disks.
     wiped: Vec<usize>,
+    /// The one of them that has lost only the end of its journal.
+    node_with_lost_tail: Option<usize>,
     stale_disks: stale_disks::StaleDiskState,
     /// The time at which the current `WrongClocks` fault ends. Until then, some wall clock may be
     /// wrong.
@@ -311,6 +318,7 @@ impl World {
             latest_catalog: Arc::default(),
             synced_revision: 0,
             wiped: Vec::new(),
+            node_with_lost_tail: None,
             stale_disks: stale_disks::StaleDiskState::default(),
             clocks_wrong_until: 0,
             deferred_check: Ok(()),

@@ -2,6 +2,8 @@
 //! that every zone returns the backup's contents.
 //!
 //! This runs after all other checks, because they assume that the run has only its own keyspace.
+//!
+//! Some runs destroy a disk during the load. The restore must then be complete, or be abandoned.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,6 +13,7 @@ use meridian_core::catalog::conflict_policy::ConflictPolicy;
 use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_core::catalog::{Catalog, Keyspace};
 use meridian_core::error::Error;
+use meridian_core::ids::{NodeId, StoreGeneration};
 
 use super::World;
 use super::event::Event;
@@ -18,8 +21,8 @@ use super::request_translation::KEYSPACE_NAME;
 use crate::backup::CompletedBackup;
 use crate::backup::restore::{RestoreClient, RestoreStep};
 use crate::checkers::check_restored;
-use crate::node::zone_id;
-use crate::rng::{MS, SEC};
+use crate::node::{node_index, zone_id};
+use crate::rng::{MS, RandomDraws, SEC};
 use crate::violation::{CheckerResult, Violation};
 
 /// The interval between two checks of the restore's progress.
@@ -39,6 +42,8 @@ pub(super) struct RestoreState {
     started_at: u64,
     /// The requests in flight by id, each with the time at which it was sent.
     pending: BTreeMap<u64, (RestoreStep, u64)>,
+    /// The node that has lost its disk during the load, and the store generation of that disk.
+    lost_disk: Option<(NodeId, StoreGeneration)>,
 }
 
 impl World {
@@ -73,6 +78,7 @@ impl World {
             client,
             started_at: now,
             pending: BTreeMap::new(),
+            lost_disk: None,
         });
         self.queue.after(0, Event::PollRestore);
     }
@@ -107,10 +113,67 @@ impl World {
             );
             return Err(Violation::new("liveness", now, message).with_details(failures));
         }
-        self.send_restore_requests(&mut state)?;
+        self.lose_disk_during_load(&mut state);
+        if !self.awaits_new_disk(&mut state) {
+            self.send_restore_requests(&mut state)?;
+        }
         self.restore = Some(state);
         self.queue.after(POLL_NS, Event::PollRestore);
         Ok(())
+    }
+
+    /// Destroys a disk once part of the backup is loaded, if the scenario has that fault and the control group
+    /// survives it.
+    fn lose_disk_during_load(&mut self, state: &mut RestoreState) {
+        let is_due = self.scenario.loses_disk_in_restore
+            && state.lost_disk.is_none()
+            && state.client.is_partly_loaded();
+        let is_ending = state
+            .pending
+            .values()
+            .any(|(step, _)| *step == RestoreStep::End);
+        let catalog = self.newest_running_catalog();
+        if !is_due
+            || is_ending
+            || catalog.level < FeatureLevel::DISK_FAULTS
+            || catalog.control_voters.len() < 3
+            || !self.is_fully_replicated()
+        {
+            return;
+        }
+
+        let keyspace = state
+            .client
+            .keyspace()
+            .and_then(|id| catalog.keyspaces.get(&id));
+        let group = keyspace.and_then(|keyspace| self.rng.pick(&keyspace.groups));
+        let voter = group.and_then(|group| self.rng.pick(&group.voters));
+        if let Some(node) = voter.map(|voter| voter.node()) {
+            state.lost_disk = catalog
+                .nodes
+                .get(&node)
+                .map(|record| (node, record.generation));
+            self.stats.restore_disks_lost += 1;
+            self.wipe(node_index(node), 100 * MS);
+        }
+    }
+
+    /// Returns whether the load waits for the readmission of a node, as a long one would outlast it. Starts it
+    /// again if the cluster has abandoned it.
+    fn awaits_new_disk(&self, state: &mut RestoreState) -> bool {
+        let Some((node, generation)) = state.lost_disk else {
+            return false;
+        };
+        let catalog = self.newest_running_catalog();
+        let is_deleted = |id| catalog.next_keyspace > id && !catalog.keyspaces.contains_key(&id);
+        if state.client.keyspace().is_some_and(is_deleted) {
+            state.client.restart();
+            state.pending.clear();
+        }
+        catalog
+            .nodes
+            .get(&node)
+            .is_some_and(|record| record.generation == generation)
     }
 
     /// Returns the conflict policy of the keyspace that `find` selects, according to the first node

@@ -142,7 +142,7 @@ impl World {
 
     /// Returns the newest catalog on a running node. Unlike `latest_catalog`, it is also available
     /// in runs without membership changes.
-    fn newest_running_catalog(&self) -> Arc<Catalog> {
+    pub(super) fn newest_running_catalog(&self) -> Arc<Catalog> {
         let catalogs = (0..self.nodes.len()).filter_map(|node| self.catalog_of(node));
         let newest = catalogs.max_by_key(|catalog| catalog.revision);
         newest.unwrap_or_default()

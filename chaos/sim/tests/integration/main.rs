@@ -20,6 +20,7 @@ mod disk_replacement;
 mod feed;
 mod guarantees;
 mod idle;
+mod lying_disks;
 mod membership;
 mod node_deaths;
 mod partial_partition;
