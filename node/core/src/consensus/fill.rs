@@ -3,49 +3,12 @@
 //! The data arrives through the log, so a replica that lags has a valid Raft state that lacks old
 //! keys. It must not serve reads, or count as a copy.
 
-use std::collections::BTreeMap;
-
 use meridian_causal::ZoneId;
-use raft::eraftpb::{Message, MessageType};
 
-use super::{Group, StateMachine};
-use crate::catalog::feature_level::FeatureLevel;
+use super::Group;
+use super::applied_reports::has_reports;
 use crate::catalog::zone_copies::Fill;
 use crate::ids::ReplicaId;
-
-/// The applied index that each follower has reported, in the otherwise unused `index` of its heartbeat responses.
-/// It can be far behind the commit index, because an entry that installs pages waits for their load.
-#[derive(Debug, Default)]
-pub(super) struct AppliedReports(BTreeMap<ReplicaId, u64>);
-
-impl AppliedReports {
-    /// Adds the applied index to the heartbeat responses among `messages`. The state must be written.
-    pub(super) fn attach(machine: &StateMachine, messages: &mut [Message]) {
-        for response in messages
-            .iter_mut()
-            .filter(|sent| is_heartbeat_response(sent))
-        {
-            if has_reports(machine) {
-                response.index = machine.applied();
-            }
-        }
-    }
-
-    pub(super) fn record(&mut self, message: &Message) {
-        if is_heartbeat_response(message) {
-            self.0.insert(ReplicaId(message.from), message.index);
-        }
-    }
-}
-
-fn is_heartbeat_response(message: &Message) -> bool {
-    message.get_msg_type() == MessageType::MsgHeartbeatResponse
-}
-
-fn has_reports(machine: &StateMachine) -> bool {
-    let level = machine.shard().map(|shard| shard.meta().feature_level);
-    level >= Some(FeatureLevel::APPLIED_REPORTS)
-}
 
 impl Group {
     /// Returns whether this replica has applied the data with which its group was filled.
@@ -71,13 +34,13 @@ impl Group {
     }
 
     /// Returns whether a voter in `zone` has applied the log through `index`. Below the level of
-    /// [`AppliedReports`], its commit index stands in for that. Valid only at the leader.
+    /// `applied_reports`, its commit index stands in for that. Valid only at the leader.
     pub(crate) fn has_applied_in(&self, zone: ZoneId, index: u64) -> bool {
         self.voters_in(zone).any(|voter| {
             let applied = if voter == self.replica {
                 self.machine.applied()
             } else if has_reports(&self.machine) {
-                self.applied_reports.0.get(&voter).copied().unwrap_or(0)
+                self.applied_reports.of(voter)
             } else {
                 let progress = self.raft.raft.prs().get(voter.0);
                 progress.map_or(0, |progress| progress.committed_index.min(progress.matched))

@@ -14,7 +14,7 @@
 use meridian_causal::Hlc;
 use raft::eraftpb::Entry;
 
-use super::fill::AppliedReports;
+use super::applied_reports::AppliedReports;
 use super::group_events::GroupEvent;
 use super::{AppliedOpOutcome, Group, StateMachine};
 use crate::api::inputs_outputs::Outputs;

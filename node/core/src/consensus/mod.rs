@@ -37,7 +37,7 @@
 //! * `witness`: groups with two data zones and a witness.
 //! * `recovery`: damaged, lost and rolled-back stores, and lost quorums.
 //! * `page_install`: loads the keys of a bulk copy before the entry that installs them.
-//! * `fill`: replicas that lack the data of an alter or a restore.
+//! * `fill`: replicas that lack the data of an alter or a restore, with `applied_reports`.
 //! * `single_replica`: optimizations for groups with one replica.
 //! * `idle`: whether the group needs the next tick.
 //! * `catalog_settings`: copies settings from the catalog into the log.
@@ -45,6 +45,7 @@
 
 pub(crate) mod access_preconditions;
 pub(crate) mod applied_index_history;
+mod applied_reports;
 mod apply;
 mod catalog_settings;
 pub(crate) mod commit_notify;
@@ -77,12 +78,12 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use applied_index_history::AppliedIndexHistory;
+use applied_reports::AppliedReports;
 use az::SaturatingAs;
 use commit_notify::NotifiedCommits;
 use conf_change::TargetMembers;
 use conf_change::barrier::ConfChangeBarrier;
 use fast_path::state::FastPathState;
-use fill::AppliedReports;
 use leadership::peer_activity::PeerActivity;
 use leadership::raft_clock::RaftClock;
 use leadership::role::ObservedRole;
