@@ -65,9 +65,9 @@ fn transactions_stay_serializable_across_an_alter() {
 
 /// Searches seeds 1 to 40 for a violation caused by `injected_bugs`. Returns the one-line summary
 /// of the first violation, or an empty string if there is none.
-fn first_failure_line(injected_bugs: InjectedBugs) -> String {
+fn first_failure_line(mode: Mode, injected_bugs: InjectedBugs) -> String {
     let failure = (1..=40)
-        .map(|seed| run_seed(seed, Mode::Async, Topology::THREE_BY_ONE, injected_bugs))
+        .map(|seed| run_seed(seed, mode, Topology::THREE_BY_ONE, injected_bugs))
         .find(|report| report.violation.is_some());
     failure
         .as_ref()
@@ -117,7 +117,8 @@ fn alter_that_completes_without_the_last_writes_is_detected() {
         move_before_final: BugSwitch::ON,
         ..InjectedBugs::default()
     };
-    let line = first_failure_line(injected_bugs);
+    // The last writes of a home zone must cross to other zones. Those of an `async` zone arrive before the handover.
+    let line = first_failure_line(Mode::Snapshot, injected_bugs);
     assert!(line.contains("--plant move-before-final"), "{line:?}");
 }
 
@@ -127,7 +128,7 @@ fn old_group_that_writes_after_its_final_report_is_detected() {
         unseal_in_round: BugSwitch::ON,
         ..InjectedBugs::default()
     };
-    let line = first_failure_line(injected_bugs);
+    let line = first_failure_line(Mode::Async, injected_bugs);
     assert!(line.contains("--plant unseal-in-round"), "{line:?}");
 }
 
