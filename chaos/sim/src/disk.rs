@@ -83,7 +83,7 @@ fn open_engine(
     records: &Arc<JournalEngine>,
     files: &Arc<MemoryFiles>,
     injected_bugs: InjectedBugs,
-) -> Arc<ValueLogEngine> {
+) -> Result<Arc<ValueLogEngine>, StorageError> {
     let options = ValueLogOptions {
         locate: value_locator::locate,
         value_bytes_min: 4,
@@ -97,13 +97,7 @@ fn open_engine(
     };
     let files: Arc<dyn FileBackend> = Arc::clone(files) as Arc<dyn FileBackend>;
     let records: Arc<dyn Engine> = Arc::clone(records) as Arc<dyn Engine>;
-    #[expect(
-        clippy::expect_used,
-        reason = "a disk in memory that was just started reads"
-    )]
-    let engine =
-        ValueLogEngine::open(records, files, options).expect("a new in-memory disk is readable");
-    Arc::new(engine)
+    ValueLogEngine::open(records, files, options).map(Arc::new)
 }
 
 impl SimDisk {
@@ -111,11 +105,12 @@ impl SimDisk {
     pub fn new(injected_bugs: InjectedBugs) -> Self {
         let (records, files, segments) = (Arc::default(), Arc::default(), Arc::default());
         let mark = Arc::default();
+        let opened = open_journal(&records, &segments, &mark, injected_bugs)
+            .and_then(|journal| Ok((open_engine(&journal, &files, injected_bugs)?, journal)));
         #[expect(clippy::expect_used, reason = "the panic fails the run")]
-        let journal = open_journal(&records, &segments, &mark, injected_bugs)
-            .expect("an empty journal must open");
+        let (engine, journal) = opened.expect("an empty store must open");
         Self {
-            engine: open_engine(&journal, &files, injected_bugs),
+            engine,
             journal,
             segments,
             mark,
@@ -281,11 +276,19 @@ impl SimDisk {
             (opened, _) => (opened?, None),
         };
 
-        self.engine = open_engine(&journal, &self.files, self.injected_bugs);
         self.journal = journal;
+        let open = || open_engine(&self.journal, &self.files, self.injected_bugs);
         if let Some((node, loss)) = salvaged {
-            meridian_core::salvage::prepare(&*self.engine, node, &loss)?;
+            let missing = match open() {
+                Err(StorageError::MissingValueFiles { files }) => files,
+                Ok(_) | Err(_) => Vec::new(),
+            };
+            missing
+                .iter()
+                .try_for_each(|number| self.files.create(*number))?;
+            meridian_core::salvage::prepare(&*open()?, node, &loss, !missing.is_empty())?;
         }
+        self.engine = open()?;
         Ok(())
     }
 

@@ -6,6 +6,7 @@
 //! |---|---|
 //! | The store has returned to an earlier state. | Every replica holds its vote, or is quarantined. Keys that a later load had ingested are deleted. |
 //! | Raft entries, outbox records or staged pages are missing or have returned. | Logs are emptied. A replica with an incomplete state needs a Raft snapshot. A group's only voter drops its outbox instead, so the other zones fall back to anti-entropy. |
+//! | Value files are missing, also because they were collected after the state to which the store has returned. | Logs are emptied. A replica or mirror with a damaged value is copied again, unless it is its group's only voter. |
 
 use std::ops::ControlFlow;
 
@@ -19,10 +20,10 @@ use crate::error::Error;
 use crate::ids::{GroupId, NodeId};
 use crate::shard::load_meta;
 use crate::store::keys::mirror::{decode_shard_prefix, mirror_shard_ranges};
-use crate::store::keys::raft_log::RaftStateKey;
+use crate::store::keys::raft_log::{RaftEntryKey, RaftStateKey};
 use crate::store::keys::{
     MirrorShardKey, OutboxKey, RecordKind, ShardMetaKey, ShardPrefix, StagedPageKey,
-    WitnessIndexKey, kind_range,
+    WitnessIndexKey, group_state_ranges, kind_range,
 };
 use crate::store::meta::{ShardMeta, StagedPages};
 use crate::store::record;
@@ -46,14 +47,24 @@ pub fn prepare(
     engine: &dyn Engine,
     node: NodeId,
     loss: &JournalLoss,
+    lacks_value_files: bool,
 ) -> Result<Vec<SalvagedShard>, Error> {
     let (mut batch, mut shards) = (Batch::new(), Vec::new());
     for mut log in stored_logs(engine)? {
         let (group, is_only_voter) = (log.group(), log.is_only_voter(node));
         let mut meta = load_meta(engine, group)?;
         let mut has_lost_state = loss.is_rolled_back;
-        if loss.has_stream_gaps {
+        let has_damaged_log =
+            lacks_value_files && has_damaged_value(engine, &[RaftEntryKey::all(group)])?;
+        if loss.has_stream_gaps || has_damaged_log {
             has_lost_state |= repair_streams(engine, node, &mut log, meta.as_mut(), &mut batch)?;
+        }
+        if lacks_value_files
+            && !is_only_voter
+            && has_damaged_value(engine, &group_state_ranges(group))?
+        {
+            log.require_snapshot();
+            has_lost_state = true;
         }
 
         if has_lost_state {
@@ -71,6 +82,7 @@ pub fn prepare(
     if loss.is_rolled_back {
         delete_later_loads(engine)?;
     }
+    delete_incomplete_mirrors(engine, lacks_value_files)?;
     Ok(shards)
 }
 
@@ -81,6 +93,21 @@ fn stored_logs(read: &dyn Read) -> Result<Vec<SalvagedLog>, Error> {
         ControlFlow::Continue(())
     })?;
     logs.into_iter().collect()
+}
+
+fn has_damaged_value(read: &dyn Read, ranges: &[(Vec<u8>, Vec<u8>)]) -> Result<bool, Error> {
+    let mut is_found = false;
+    for (from, to) in ranges {
+        read.scan_partial(from, to, &mut |_, _, is_damaged| {
+            is_found |= is_damaged;
+            if is_found {
+                ControlFlow::Break(())
+            } else {
+                ControlFlow::Continue(())
+            }
+        })?;
+    }
+    Ok(is_found)
 }
 
 /// Removes the stream records of a replica that cannot be trusted. Returns whether it may have lost state that it
@@ -221,10 +248,16 @@ fn delete_later_loads(engine: &dyn Engine) -> Result<(), Error> {
             from = next;
         }
     }
+    Ok(())
+}
 
+/// Deletes the mirrored shards that come from a later load, or have a damaged value. They are then copied again.
+fn delete_incomplete_mirrors(engine: &dyn Engine, lacks_value_files: bool) -> Result<(), Error> {
     let mut batch = Batch::new();
     for shard in shards_with(engine, RecordKind::MirrorVersion)? {
-        if engine.get(&MirrorShardKey::encode(shard))?.is_none() {
+        let is_damaged =
+            lacks_value_files && has_damaged_value(engine, &mirror_shard_ranges(shard))?;
+        if is_damaged || engine.get(&MirrorShardKey::encode(shard))?.is_none() {
             for (from, to) in mirror_shard_ranges(shard) {
                 batch.delete_range(from, to);
             }

@@ -59,7 +59,8 @@ pub fn run(
     }
 
     let (engine, loss) = salvage_into(&path.join("store"), &building, options, RECORD_LAYOUT)?;
-    let shards = meridian_core::salvage::prepare(&engine, node, &loss.log)?;
+    let shards =
+        meridian_core::salvage::prepare(&engine, node, &loss.log, !loss.value_files.is_empty())?;
     let report = report::SalvageReport::new(&engine, cause, &loss, &shards)?;
     drop(engine);
 
