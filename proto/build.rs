@@ -19,6 +19,9 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     fs::write(out.join("descriptors.bin"), descriptors.encode_to_vec())?;
     tonic_prost_build::configure()
         .bytes(".")
+        .btree_map("settings")
+        .btree_map("backed_up_settings")
+        .btree_map("deferred_settings")
         .compile_fds(descriptors)?;
     Ok(())
 }

@@ -2,6 +2,7 @@
 //!
 //! A call whose outcome is unknown is never retried.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -16,6 +17,8 @@ use meridian_proto::admin::v1::nodes_client::NodesClient;
 use meridian_proto::admin::v1::transactions_client::TransactionsClient;
 use meridian_proto::admin::v1::usage_client::UsageClient;
 use meridian_proto::admin::v1::users_client::UsersClient;
+use meridian_proto::kv::v1::HelloRequest;
+use meridian_proto::kv::v1::kv_client::KvClient;
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic::{Request, Response, Status};
 use tonic_health::pb::HealthCheckRequest;
@@ -85,10 +88,11 @@ fn may_repeat(error: &Error, attempt: u32) -> bool {
 }
 
 macro_rules! calls {
-    ($service:ident: $($(#[$doc:meta])* $kind:ident $name:ident = $call:ident: $request:ident => $response:ident;)*) => {
+    ($service:ident: $($(#[$doc:meta])* $kind:ident $name:ident = $call:ident: $request:ident => $response:ident $(, checks $($settings:ident)+)?;)*) => {
         $(
             $(#[$doc])*
             pub async fn $name(&self, request: wire::$request) -> Result<wire::$response, Error> {
+                $($(self.check_settings(&request.$settings).await?;)+)?
                 self.with_retries(|| {
                     let mut client = $service::new(self.channel.clone())
                         .max_decoding_message_size(crate::MESSAGE_SIZE_BYTES_MAX);
@@ -102,6 +106,28 @@ macro_rules! calls {
 }
 
 impl NodeAdmin {
+    /// Fails unless the node knows all of `settings`. A node of an earlier release would ignore them.
+    async fn check_settings(&self, settings: &BTreeMap<String, String>) -> Result<(), Error> {
+        if settings.is_empty() {
+            return Ok(());
+        }
+
+        let hello = self.with_retries(|| {
+            let (mut client, request) = (
+                KvClient::new(self.channel.clone()),
+                self.request(HelloRequest::default()),
+            );
+            self.read(Box::pin(async move { client.hello(request).await }))
+        });
+        let known = hello.await?.keyspace_settings;
+        settings.keys().find(|name| !known.contains(name)).map_or(Ok(()), |name| {
+            Err(Error::invalid(format!(
+                "node {} does not know the keyspace setting {name:?}; check the name, or upgrade the nodes first",
+                self.node
+            )))
+        })
+    }
+
     calls! { AdminClient:
         /// Returns the zones, nodes, keyspaces and shard leaders known to this node.
         read topology = topology: TopologyRequest => TopologyResponse;
@@ -110,13 +136,13 @@ impl NodeAdmin {
         /// Returns a single-use link that opens this node's web console as the calling user.
         read console_open = console_open: ConsoleOpenRequest => ConsoleOpenResponse;
         /// Creates a keyspace.
-        invoke keyspace_create = keyspace_create: KeyspaceCreateRequest => KeyspaceCreateResponse;
+        invoke keyspace_create = keyspace_create: KeyspaceCreateRequest => KeyspaceCreateResponse, checks settings;
         /// Returns the settings and state of one keyspace.
         read keyspace_show = keyspace_show: KeyspaceShowRequest => KeyspaceShowResponse;
         /// Lists all keyspaces.
         read keyspace_list = keyspace_list: KeyspaceListRequest => KeyspaceListResponse;
         /// Changes the replication mode or other settings of a keyspace.
-        invoke keyspace_alter = keyspace_alter: KeyspaceAlterRequest => KeyspaceAlterResponse;
+        invoke keyspace_alter = keyspace_alter: KeyspaceAlterRequest => KeyspaceAlterResponse, checks settings;
         /// Lists the keys of one shard whose writes were recovered after the failover of a
         /// `snapshot` keyspace.
         ///
@@ -204,7 +230,7 @@ impl NodeAdmin {
         /// Records that a backup is complete.
         invoke backup_done = backup_done: BackupDoneRequest => BackupDoneResponse;
         /// Starts a restore by creating a keyspace that clients cannot access yet.
-        invoke restore_begin = restore_begin: RestoreBeginRequest => RestoreBeginResponse;
+        invoke restore_begin = restore_begin: RestoreBeginRequest => RestoreBeginResponse, checks settings backed_up_settings;
         /// Writes a batch of backed-up key versions to a keyspace that is being restored. Returns
         /// the sequence number up to which earlier calls have been stored. The call is idempotent.
         invoke restore_write = restore_write: RestoreWriteRequest => RestoreWriteResponse;

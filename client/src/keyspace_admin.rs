@@ -1,5 +1,6 @@
-//! Creates, lists and deletes keyspaces.
+//! Creates, alters, lists and deletes keyspaces.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use meridian_proto::admin::v1 as wire;
@@ -13,6 +14,35 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a change waits for nodes that have not applied it. Only a node that is frozen or partitioned takes this long.
 const PROPAGATION_WAIT: Duration = Duration::from_secs(5);
 
+/// The options of a keyspace. Those that are empty or 0 keep their default, or in an alter their value.
+///
+/// ```
+/// # use meridian_client::KeyspaceOptions;
+/// let options = KeyspaceOptions::default().setting("max-size", 10_u64 << 30).setting("strict-zones", "on");
+/// ```
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct KeyspaceOptions {
+    /// The replication policy.
+    pub policy: wire::Policy,
+    /// The number of shards. In an alter, it splits the keyspace, and `policy` must be empty.
+    pub shards: u32,
+    /// Whether keys with the same hash tag share a shard. It cannot be altered.
+    pub hash_tags: bool,
+    /// In an alter, whether to remove the limit on the replication lag.
+    pub no_max_lag: bool,
+    /// Further settings, by the names of their `kv` options. Sizes are in bytes, and times in milliseconds.
+    pub settings: BTreeMap<String, String>,
+}
+
+impl KeyspaceOptions {
+    /// Returns these options with the setting `name`.
+    #[must_use]
+    pub fn setting(mut self, name: &str, value: impl std::fmt::Display) -> Self {
+        self.settings.insert(name.to_owned(), value.to_string());
+        self
+    }
+}
+
 impl Admin {
     /// Creates a keyspace, and waits up to five seconds until every reachable node knows it. With 0 `shards`, and for
     /// empty fields of `policy`, the cluster's defaults apply.
@@ -22,11 +52,31 @@ impl Admin {
         policy: wire::Policy,
         shards: u32,
     ) -> Result<wire::Keyspace, Error> {
-        let request = &wire::KeyspaceCreateRequest {
-            name: name.to_owned(),
-            mode: String::new(),
+        let options = KeyspaceOptions {
+            policy,
             shards,
-            policy: Some(policy),
+            ..KeyspaceOptions::default()
+        };
+        self.create_keyspace_with(name, options).await
+    }
+
+    /// Like [`create_keyspace`](Self::create_keyspace), with any options. They all take effect in one step.
+    pub async fn create_keyspace_with(
+        &self,
+        name: &str,
+        options: KeyspaceOptions,
+    ) -> Result<wire::Keyspace, Error> {
+        let suffix = if options.hash_tags {
+            HASH_TAGS_SUFFIX
+        } else {
+            ""
+        };
+        let request = &wire::KeyspaceCreateRequest {
+            name: format!("{name}{suffix}"),
+            mode: String::new(),
+            shards: options.shards,
+            policy: Some(options.policy),
+            settings: options.settings,
         };
         let create = |node: NodeAdmin| async move { node.keyspace_create(request.clone()).await };
         let created = self.any_node(create).await?.keyspace;
@@ -35,8 +85,9 @@ impl Admin {
                 "invalid response from the node: it does not describe the new keyspace",
             )
         })?;
-        self.await_propagation(&created.name, |id| id == Some(created.id))
-            .await;
+        let is_current =
+            |shown: Option<&wire::Keyspace>| shown.is_some_and(|shown| shown.id == created.id);
+        self.await_propagation(&created.name, is_current).await;
         Ok(created)
     }
 
@@ -48,8 +99,47 @@ impl Admin {
         policy: wire::Policy,
         shards: u32,
     ) -> Result<wire::Keyspace, Error> {
-        self.create_keyspace(&format!("{name}{HASH_TAGS_SUFFIX}"), policy, shards)
-            .await
+        let options = KeyspaceOptions {
+            policy,
+            shards,
+            hash_tags: true,
+            ..KeyspaceOptions::default()
+        };
+        self.create_keyspace_with(name, options).await
+    }
+
+    /// Changes the given options of a keyspace in one step, and waits up to five seconds until every reachable node has
+    /// the new settings. A change that moves data continues in the background, as the result's `altering` shows.
+    pub async fn alter_keyspace(
+        &self,
+        name: &str,
+        options: KeyspaceOptions,
+    ) -> Result<wire::Keyspace, Error> {
+        if options.hash_tags {
+            return Err(Error::invalid(
+                "hash tags can be chosen only when a keyspace is created",
+            ));
+        }
+
+        let request = &wire::KeyspaceAlterRequest {
+            name: name.to_owned(),
+            policy: Some(options.policy),
+            shards: options.shards,
+            no_max_lag: options.no_max_lag,
+            settings: options.settings,
+            ..wire::KeyspaceAlterRequest::default()
+        };
+        let alter = |node: NodeAdmin| async move { node.keyspace_alter(request.clone()).await };
+        let altered = self.any_node(alter).await?.keyspace;
+        let altered = altered.ok_or_else(|| {
+            Error::bad_response("invalid response from the node: it does not describe the keyspace")
+        })?;
+
+        let is_current = |shown: Option<&wire::Keyspace>| {
+            shown.is_some_and(|shown| shown.settings == altered.settings)
+        };
+        self.await_propagation(name, is_current).await;
+        Ok(altered)
     }
 
     /// Lists the keyspaces that a node of the client's zone knows.
@@ -66,19 +156,23 @@ impl Admin {
         };
         self.any_node(|node: NodeAdmin| async move { node.keyspace_delete(request.clone()).await })
             .await?;
-        self.await_propagation(name, |id| id.is_none()).await;
+        self.await_propagation(name, |shown| shown.is_none()).await;
         Ok(())
     }
 
-    /// Waits until the id that each reachable node has for the keyspace `name` satisfies `is_current`.
-    async fn await_propagation(&self, name: &str, is_current: impl Fn(Option<u64>) -> bool) {
+    /// Waits until what each reachable node knows of the keyspace `name` satisfies `is_current`.
+    async fn await_propagation(
+        &self,
+        name: &str,
+        is_current: impl Fn(Option<&wire::Keyspace>) -> bool,
+    ) {
         let request = &wire::KeyspaceShowRequest {
             name: name.to_owned(),
         };
         let show = |node: NodeAdmin| async move { node.keyspace_show(request.clone()).await };
         let is_behind =
             |(_, shown): (NodeAdmin, Result<wire::KeyspaceShowResponse, Error>)| match shown {
-                Ok(shown) => !is_current(shown.keyspace.map(|keyspace| keyspace.id)),
+                Ok(shown) => !is_current(shown.keyspace.as_ref()),
                 Err(error) => error.kind() == ErrorKind::NotFound && !is_current(None),
             };
         let poll = async {

@@ -128,6 +128,7 @@ pub use error::{Effect, Error, ErrorKind};
 pub use field_selection::{FieldPage, FieldSelection};
 pub use key_operations::Write;
 pub use keyspace::Keyspace;
+pub use keyspace_admin::KeyspaceOptions;
 pub use lease::{Lease, LeaseHeld, LeaseOptions, LeaseRef, LeaseShown};
 pub use map::{Fields, FieldsChanged};
 pub use options::{Intent, OnBehind, ReadLevel, ReadOptions, ScanQuery, WriteLevel, WriteOptions};

@@ -5,7 +5,7 @@ from __future__ import annotations
 import inspect
 import time
 from types import TracebackType
-from typing import Callable, Dict, Iterable, Iterator, List, Mapping, Optional, Sequence, Tuple, Type, TypeVar
+from typing import TYPE_CHECKING, Callable, Dict, Iterable, Iterator, List, Mapping, Optional, Sequence, Tuple, Type, TypeVar
 
 from . import _native, arguments, options
 from .arguments import AnyKey, Data, File, Time
@@ -13,7 +13,7 @@ from .cache import Cache
 from .collections import Operation
 from .errors import TransactionConflict, check_all_written
 from .feeds import Follow, Scan, Watch
-from .keyspaces import ConflictPolicy, KeyspaceInfo, Mode, keyspace_settings
+from .keyspaces import KeyspaceInfo, KeyspaceOptions, keyspace_settings
 from .levels import ReadLevel, WriteLevel, read_level, write_level
 from .locks import Held, Lock
 from .options import Seen
@@ -21,6 +21,9 @@ from .parts import Conflicts, Moment, Parts, parts_of, reading
 from .results import Entry, Written, entry_of, written_of
 from .transactions import Attempts, Transaction, View
 from .updates import Said, asked
+
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
 
 T = TypeVar("T")
 
@@ -434,25 +437,17 @@ class Client(Keyspace):
     def __getitem__(self, keyspace: str) -> Keyspace:
         return Keyspace(self._native.keyspace(arguments.name(keyspace)))
 
-    def create_keyspace(
-        self,
-        name: str,
-        *,
-        mode: Mode = "async",
-        shards: Optional[int] = None,
-        zones: Sequence[str] = (),
-        home: Optional[str] = None,
-        conflicts: Optional[ConflictPolicy] = None,
-        pops: Optional[str] = None,
-        hash_tags: bool = False,
-    ) -> Keyspace:
+    def create_keyspace(self, name: str, **given: Unpack[KeyspaceOptions]) -> Keyspace:
         """Creates a keyspace and returns it. Raises `AlreadyExists` if the name is taken.
 
-        The arguments are the options of `kv keyspace create`.
+        The arguments are the options of `kv keyspace create`, such as `mode="sync"` or `max_size=10 << 30`.
         """
-        settings = keyspace_settings(mode, shards, zones, home, conflicts, pops, hash_tags)
-        _native.create_keyspace(self._native, arguments.name(name), settings).wait()
+        _native.create_keyspace(self._native, arguments.name(name), keyspace_settings(given)).wait()
         return self[name]
+
+    def alter_keyspace(self, name: str, **given: Unpack[KeyspaceOptions]) -> None:
+        """Changes the given options of a keyspace in one step. A change that moves data continues in the background."""
+        _native.alter_keyspace(self._native, arguments.name(name), keyspace_settings(given)).wait()
 
     def list_keyspaces(self) -> List[KeyspaceInfo]:
         """Returns the name, mode and number of shards of each keyspace."""

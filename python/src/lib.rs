@@ -55,7 +55,7 @@ mod _native {
     #[pymodule_export]
     use super::keyspace::{Keyspace, connect, unconnected};
     #[pymodule_export]
-    use super::keyspace_admin::{create_keyspace, delete_keyspace, list_keyspaces};
+    use super::keyspace_admin::{alter_keyspace, create_keyspace, delete_keyspace, list_keyspaces};
     #[pymodule_export]
     use super::lease::{Lease, acquire};
     #[pymodule_export]

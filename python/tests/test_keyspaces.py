@@ -27,6 +27,25 @@ class Keyspaces(ClusterTest):
         self.assertRaises(TypeError, self.kv.create_keyspace, "bad", zones=EAST)
         self.assertRaises(meridian.MeridianError, self.kv.create_keyspace, "bad", zones=["nowhere"])
 
+    def test_options_of_kv_can_be_set_and_altered(self):
+        name = f"limited-{RUN}"
+        options = {"max_lag": 60, "on_breach": "reject", "read_level": meridian.bounded(5), "conflicts": "newest"}
+        options |= {"keep_losers": 3600, "history": 3600, "leaders": "spread", "strict_zones": True, "max_size": 10 << 20}
+        limited = self.kv.create_keyspace(name, zones=[EAST], shards=1, **options)
+        self.addCleanup(self.kv.delete_keyspace, name)
+        limited.put("key", "1")
+
+        with self.assertRaisesRegex(meridian.InvalidArgument, "strict zones"):
+            self.kv.alter_keyspace(name, zones=[EAST, WEST])
+        self.kv.alter_keyspace(name, strict_zones=False, max_lag=0, max_size=0)
+        self.kv.alter_keyspace(name, zones=[EAST, WEST])
+
+    def test_unknown_or_mistyped_options_are_rejected(self):
+        self.assertRaisesRegex(TypeError, "no keyspace option 'colour'", self.kv.create_keyspace, "bad", colour="red")
+        self.assertRaises(TypeError, self.kv.create_keyspace, "bad", strict_zones="off")
+        self.assertRaises(meridian.InvalidArgument, self.kv.create_keyspace, "bad", max_size="10G")
+        self.assertRaises(meridian.InvalidArgument, self.kv.alter_keyspace, "default", hash_tags=True)
+
     def test_errors_name_their_remedy(self):
         mirrored = self.kv.create_keyspace(f"mirrored-{RUN}", mode="snapshot", shards=1, home=WEST)
         self.addCleanup(self.kv.delete_keyspace, mirrored.name)

@@ -216,6 +216,7 @@ mod tests {
             zone: String::new(),
             cut_end_ms: None,
             stale: false,
+            named_settings: std::collections::BTreeMap::new(),
             hash_tags: false,
             token_epoch: 0,
             zones_not_heard: Vec::new(),

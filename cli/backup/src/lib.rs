@@ -45,7 +45,8 @@ pub use keyspace_settings::Settings;
 pub use last_writer_wins::lww_winners;
 pub use manifest::{
     BackupLayer, FORMAT, FORMAT_ENCRYPTED_DESTINATION, FORMAT_WITH_MAPS, KeyspaceManifest,
-    LAYERS_MAX, LogPosition, Manifest, MissingKeyspace, ObjectRef, ShardManifest, key_fingerprint,
+    LAYERS_MAX, LogPosition, Manifest, MissingKeyspace, ObjectRef, STRICT_ZONES, ShardManifest,
+    key_fingerprint,
 };
 pub use member_fields::{is_reserved_field, is_reserved_key, member_field};
 pub use merge::{LayerMerger, MergeStep};

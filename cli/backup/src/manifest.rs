@@ -4,7 +4,7 @@
 //! Invariant: later releases can read every manifest. Changing the meaning of a field, or adding a
 //! field that cannot be omitted, requires a new format version.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use meridian_proto::admin::v1::LogPlace;
 use serde::{Deserialize, Serialize};
@@ -24,6 +24,13 @@ const FORMAT_WITH_LARGE_MAPS: u32 = 3;
 /// The format version of a manifest that has a keyspace with hash tags. Earlier releases would restore its
 /// keys into the wrong shards.
 const FORMAT_WITH_HASH_TAGS: u32 = 4;
+
+/// The format version of a manifest that has a keyspace with strict zones. Earlier releases would restore it without
+/// them, and to any zone.
+const FORMAT_WITH_STRICT_ZONES: u32 = 5;
+
+/// The name of the setting that keeps a keyspace's data in its zones.
+pub const STRICT_ZONES: &str = "strict-zones";
 
 /// The format version of a destination whose manifests and data files are encrypted.
 pub const FORMAT_ENCRYPTED_DESTINATION: u32 = 2;
@@ -79,6 +86,9 @@ pub struct KeyspaceManifest {
     pub name: String,
     /// The keyspace's replication settings.
     pub settings: Settings,
+    /// The text of its other settings, by name. Earlier releases did not record them.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub named_settings: BTreeMap<String, String>,
     /// Whether the keyspace assigns keys to shards by their hash tags.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub hash_tags: bool,
@@ -210,6 +220,11 @@ const fn is_zero(number: &u32) -> bool {
 }
 
 impl KeyspaceManifest {
+    /// Returns whether the keyspace's data must stay in its zones.
+    pub fn has_strict_zones(&self) -> bool {
+        self.named_settings.contains_key(STRICT_ZONES)
+    }
+
     /// Returns whether the backup has no write that began after `time_ms`.
     pub fn precedes(&self, time_ms: u64) -> bool {
         let assumed_ms = self.cut_time_ms.saturating_add(CUT_DURATION_MS_ASSUMED);
@@ -234,6 +249,8 @@ impl Manifest {
         });
         let has_hash_tags = keyspaces.iter().any(|keyspace| keyspace.hash_tags);
         let formats = formats.chain(has_hash_tags.then_some(FORMAT_WITH_HASH_TAGS));
+        let is_strict = keyspaces.iter().any(KeyspaceManifest::has_strict_zones);
+        let formats = formats.chain(is_strict.then_some(FORMAT_WITH_STRICT_ZONES));
         Self {
             format: formats.max().unwrap_or(FORMAT),
             id,
@@ -288,7 +305,7 @@ impl Manifest {
         }
         let malformed = |error: serde_json::Error| ReadError::Malformed(error.to_string());
         let header: FormatHeader = serde_json::from_slice(bytes).map_err(malformed)?;
-        if !(FORMAT..=FORMAT_WITH_HASH_TAGS).contains(&header.format) {
+        if !(FORMAT..=FORMAT_WITH_STRICT_ZONES).contains(&header.format) {
             return Err(ReadError::UnsupportedFormat(header.format));
         }
         serde_json::from_slice(bytes).map_err(malformed)
@@ -345,6 +362,7 @@ mod tests {
             zone: "a".to_owned(),
             cut_end_ms: None,
             stale: false,
+            named_settings: std::collections::BTreeMap::new(),
             hash_tags: false,
             token_epoch: 0,
             zones_not_heard: vec!["b".to_owned()],
@@ -369,6 +387,7 @@ mod tests {
                 zone: "a".to_owned(),
                 cut_end_ms: None,
                 stale: false,
+                named_settings: std::collections::BTreeMap::new(),
                 hash_tags,
                 token_epoch: 0,
                 zones_not_heard: Vec::new(),

@@ -149,6 +149,7 @@ mod tests {
             cut_time_ms: at * 1_000,
             cut_end_ms: None,
             stale: false,
+            named_settings: std::collections::BTreeMap::new(),
             hash_tags: false,
             token_epoch: 0,
             zone: String::new(),

@@ -231,4 +231,9 @@ pub(crate) struct RestoreArgs {
     pub(crate) allow_empty: bool,
     #[command(flatten)]
     pub(crate) policy: PolicyArgs,
+    #[command(flatten)]
+    pub(crate) settings: super::SettingArgs,
+    /// Whether the restored keyspaces have strict zones [default: as in the backup]. Give it to restore a strict keyspace to other zones
+    #[arg(long, value_name = "on|off", value_parser = clap::builder::BoolishValueParser::new(), hide_possible_values = true)]
+    pub(crate) strict_zones: Option<bool>,
 }

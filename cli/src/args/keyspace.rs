@@ -1,10 +1,10 @@
 //! Arguments of `kv keyspace`.
 
-use std::time::Duration;
+use std::collections::BTreeMap;
 
 use clap::{Args, Subcommand};
 
-use super::{AlterArgs, ConfirmArgs, PolicyArgs, examples};
+use super::{AlterArgs, ConfirmArgs, PolicyArgs, SettingArgs, examples};
 use crate::parse;
 
 /// The options of a new keyspace.
@@ -20,16 +20,17 @@ pub(crate) struct NewKeyspaceArgs {
     /// reach other zones as a whole. Cannot be changed later
     #[arg(long)]
     pub(crate) hash_tags: bool,
-    /// Reject writes that add data once the keyspace has this size, such as 10GiB [default: none]
-    #[arg(long, value_name = "SIZE", value_parser = super::usage::max_size)]
-    pub(crate) max_size: Option<u64>,
-    /// Keep changes for this long, such as 24h, so that watches can resume. A disk budget limits them [default: only the
-    /// last 16 MiB of each shard]
-    #[arg(long, value_name = "DURATION", value_parser = super::usage::history)]
-    pub(crate) history: Option<Duration>,
+    #[command(flatten)]
+    pub(crate) settings: SettingArgs,
     /// Keep keys and values out of relays, proxies and usage reports in the zones that --zones omits
     #[arg(long)]
     pub(crate) strict_zones: bool,
+}
+
+impl NewKeyspaceArgs {
+    pub(crate) fn named_settings(&self) -> BTreeMap<String, String> {
+        self.settings.to_wire(self.strict_zones.then_some(true))
+    }
 }
 
 /// The subcommands of `kv keyspace`.

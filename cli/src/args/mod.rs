@@ -21,6 +21,7 @@ mod help_sections;
 mod import_export;
 mod keys;
 mod keyspace;
+mod keyspace_settings;
 mod lease_watch;
 mod local_tools;
 mod map;
@@ -57,6 +58,7 @@ pub(crate) use keys::{
     ScanArgs, TtlArgs, WriteArgs,
 };
 pub(crate) use keyspace::{KeyspaceCommand, NewKeyspaceArgs};
+pub(crate) use keyspace_settings::SettingArgs;
 pub(crate) use lease_watch::{LeaseAcquireArgs, LeaseCommand, LockArgs, WatchArgs};
 pub(crate) use local_tools::{CompletionsArgs, DemoArgs, ProfileCommand, ShellArgs};
 pub(crate) use map::{MapCommand, MapWriteArgs};

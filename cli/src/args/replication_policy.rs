@@ -7,7 +7,7 @@ use clap::{Args, ValueEnum};
 use meridian_client::ReadLevel;
 use meridian_client::proto::admin::v1 as wire;
 
-use super::examples;
+use super::{SettingArgs, examples};
 use crate::parse;
 
 /// The replication mode of a keyspace.
@@ -126,31 +126,16 @@ pub(crate) struct AlterArgs {
         "read_level", "conflicts", "keep_losers", "read_leases", "pops", "cancel",
     ])]
     pub(crate) shards: Option<u32>,
-    /// Reject writes that add data once the keyspace has this size, such as 10GiB. `none` removes the quota
-    #[arg(long, value_name = "SIZE", value_parser = super::usage::max_size, conflicts_with_all = [
-        "PolicyArgs", "no_max_lag", "shards", "cancel",
-    ])]
-    pub(crate) max_size: Option<u64>,
-    /// Keep the leaders in each zone gathered on one node, or spread over all. `auto`, the default, spreads them only while a node is busy
-    #[arg(long, value_name = "LAYOUT", value_parser = ["auto", "gathered", "spread"], conflicts_with_all = [
-        "PolicyArgs", "no_max_lag", "shards", "cancel", "max_size",
-    ])]
-    pub(crate) leaders: Option<String>,
-    /// Keep changes for this long, such as 24h, so that watches can resume. A disk budget limits them. `default` keeps only the
-    /// last 16 MiB of each shard
-    #[arg(long, value_name = "DURATION", value_parser = super::usage::history, conflicts_with_all = [
-        "PolicyArgs", "no_max_lag", "shards", "cancel", "max_size", "leaders",
-    ])]
-    pub(crate) history: Option<Duration>,
-    /// Whether to keep keys and values out of relays, proxies and usage reports in the zones that do not store the keyspace
-    #[arg(long, value_name = "on|off", value_parser = clap::builder::BoolishValueParser::new(), hide_possible_values = true, conflicts_with_all = [
-        "PolicyArgs", "no_max_lag", "shards", "cancel", "max_size", "leaders", "history",
-    ])]
+    #[command(flatten)]
+    pub(crate) settings: SettingArgs,
+    /// Whether to keep keys and values out of relays, proxies and usage reports in the zones that do not store the keyspace. Give it
+    /// again to add a zone to such a keyspace
+    #[arg(long, value_name = "on|off", value_parser = clap::builder::BoolishValueParser::new(), hide_possible_values = true)]
     pub(crate) strict_zones: Option<bool>,
     /// Cancel a change that is still in progress
     #[arg(long, conflicts_with_all = [
         "mode", "zones", "witness", "ack", "on_zone_loss", "home", "interval", "max_lag", "on_breach", "no_max_lag",
-        "read_level", "conflicts", "keep_losers", "read_leases", "pops",
+        "read_level", "conflicts", "keep_losers", "read_leases", "pops", "SettingArgs", "strict_zones",
     ])]
     pub(crate) cancel: bool,
     /// Start the change and return immediately
@@ -159,6 +144,18 @@ pub(crate) struct AlterArgs {
     /// Maximum time to wait for the change to finish
     #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = parse::duration)]
     pub(crate) wait: Duration,
+}
+
+impl AlterArgs {
+    pub(crate) fn named_settings(&self) -> std::collections::BTreeMap<String, String> {
+        self.settings.to_wire(self.strict_zones)
+    }
+
+    /// Whether the command changes named settings and nothing else.
+    pub(crate) fn has_only_settings(&self) -> bool {
+        let has_policy = self.policy != PolicyArgs::default() || self.no_max_lag;
+        !has_policy && self.shards.is_none() && !self.named_settings().is_empty()
+    }
 }
 
 impl PolicyArgs {

@@ -37,8 +37,8 @@ pub(crate) use encryption::keygen;
 pub(crate) use prune::run as prune;
 pub(crate) use rehearse::run as rehearse;
 pub(crate) use restore::{
-    HiddenKeyspace, KeyspaceLoader, LoadOptions, ShardSource, TargetCluster, TtlPolicy,
-    explain_abandoned, report_pauses, run as restore,
+    HiddenKeyspace, KeyspaceLoader, LoadOptions, RestoredSettings, ShardSource, TargetCluster,
+    TtlPolicy, explain_abandoned, report_pauses, run as restore,
 };
 pub(crate) use selector::BackupSelector;
 pub(crate) use show::{list, show, verify};

@@ -71,6 +71,12 @@ pub(crate) async fn run(app: &mut App<'_>, args: BackupRehearseArgs) -> CommandR
         }
         let plan = RestorePlan {
             from,
+            settings: super::RestoredSettings::resolve(
+                from,
+                None,
+                std::collections::BTreeMap::new(),
+                &policy.zones,
+            )?,
             name: temporary_name(&from.name),
             policy: retain_losers(policy),
             excluded_zones: Vec::new(),

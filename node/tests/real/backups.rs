@@ -35,6 +35,7 @@ async fn restore(cluster: &Cluster, versions: &[(&'static str, u32)]) -> admin::
         name: "monday".to_owned(),
         shards: 1,
         policy: Some(policy),
+        ..admin::RestoreBeginRequest::default()
     };
     let begun = retry_call(cluster, async |mut client| {
         client.restore_begin(begin.clone()).await

@@ -137,6 +137,7 @@ async fn restore_rejects_a_key_that_was_assigned_without_its_tag() {
         name: format!("shop{HASH_TAGS_SUFFIX}"),
         shards: SHARDS,
         policy: Some(admin::Policy::default()),
+        ..admin::RestoreBeginRequest::default()
     };
     let begun = eventually(async || backups.clone().restore_begin(begin.clone()).await);
     let keyspace = begun.await.unwrap().into_inner().keyspace;

@@ -78,6 +78,7 @@ async fn create(cluster: &Cluster, name: &str, shards: u32, policy: admin::Polic
         mode: policy.mode.clone(),
         shards,
         policy: Some(policy),
+        ..admin::KeyspaceCreateRequest::default()
     };
     let created = cluster.admin(0).await.keyspace_create(request).await;
     created.unwrap();

@@ -18,6 +18,7 @@ async fn create(cluster: &Cluster, name: &str, mode: &str, zones: &[&str]) {
         mode: mode.to_owned(),
         shards: 2,
         policy: Some(policy),
+        ..admin::KeyspaceCreateRequest::default()
     };
     let created = cluster.admin(0).await.keyspace_create(request).await;
     created.unwrap();

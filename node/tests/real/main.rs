@@ -41,6 +41,7 @@ mod join;
 #[cfg(test)]
 mod key_redaction;
 #[cfg(test)]
+mod keyspace_options;
 mod lag_and_digests;
 #[cfg(test)]
 mod large_responses;

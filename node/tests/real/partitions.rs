@@ -104,6 +104,7 @@ async fn zone_that_cannot_send_to_any_other_reports_not_serving() {
             home: "a".into(),
             ..admin::Policy::default()
         }),
+        ..admin::KeyspaceCreateRequest::default()
     };
     let created = cluster.admin(0).await.keyspace_create(request).await;
     created.unwrap();

@@ -32,6 +32,7 @@ async fn create(cluster: &Cluster) {
         mode: "snapshot".into(),
         shards: SHARDS,
         policy: Some(policy),
+        ..admin::KeyspaceCreateRequest::default()
     };
     let mut operator = cluster.admin(OLD_HOME).await;
     operator.keyspace_create(request).await.unwrap();

@@ -24,6 +24,7 @@ async fn start(zones: &[usize], answer_ms: u32) -> Cluster {
         mode: "sync".into(),
         shards: 3,
         policy: None,
+        ..admin::KeyspaceCreateRequest::default()
     };
     cluster
         .admin(0)

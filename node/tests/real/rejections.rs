@@ -229,6 +229,7 @@ async fn invalid_admin_requests_are_rejected_with_a_specific_reason() {
         mode: mode.into(),
         shards: 2,
         policy: None,
+        ..admin::KeyspaceCreateRequest::default()
     };
     operator
         .keyspace_create(create("mine", "async"))

@@ -39,6 +39,7 @@ async fn create_with_policy(cluster: &Cluster, policy: admin::Policy) {
         mode: "snapshot".into(),
         shards: 4,
         policy: Some(policy),
+        ..admin::KeyspaceCreateRequest::default()
     };
     let mut operator = cluster.admin(HOME).await;
     operator.keyspace_create(request).await.unwrap();

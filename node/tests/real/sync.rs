@@ -16,6 +16,7 @@ async fn create(cluster: &Cluster, policy: admin::Policy) {
         mode: "sync".into(),
         shards: 2,
         policy: Some(policy),
+        ..admin::KeyspaceCreateRequest::default()
     };
     cluster
         .admin(0)

@@ -160,6 +160,7 @@ async fn small_and_large_writes_of_a_batch_reach_another_zone_in_order() {
         mode: "sync".into(),
         shards: 1,
         policy: None,
+        ..admin::KeyspaceCreateRequest::default()
     };
     let created = eventually(async || {
         cluster

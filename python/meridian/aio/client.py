@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import asyncio
 from types import TracebackType
-from typing import AsyncIterator, Awaitable, Callable, Dict, Generator, Iterable, List, Mapping, Optional, Sequence, Tuple, Type, TypeVar
+from typing import TYPE_CHECKING, AsyncIterator, Awaitable, Callable, Dict, Generator, Iterable, List, Mapping, Optional, Sequence, Tuple, Type, TypeVar
 
 from .. import _native, arguments, options
 from ..arguments import AnyKey, Data, File, Time
 from ..collections import Operation
 from ..errors import TransactionConflict, check_all_written
-from ..keyspaces import ConflictPolicy, KeyspaceInfo, Mode, keyspace_settings
+from ..keyspaces import KeyspaceInfo, KeyspaceOptions, keyspace_settings
 from ..levels import ReadLevel, WriteLevel, read_level, write_level
 from ..locks import Held
 from ..options import Seen
@@ -23,6 +23,9 @@ from .feeds import Follow, Scan, Watch
 from .locks import Lock
 from .transactions import Transaction, View
 from .waiting import answered
+
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
 
 T = TypeVar("T")
 
@@ -389,22 +392,17 @@ class Client(Keyspace):
     def __getitem__(self, keyspace: str) -> Keyspace:
         return Keyspace(self._native.keyspace(arguments.name(keyspace)))
 
-    async def create_keyspace(
-        self,
-        name: str,
-        *,
-        mode: Mode = "async",
-        shards: Optional[int] = None,
-        zones: Sequence[str] = (),
-        home: Optional[str] = None,
-        conflicts: Optional[ConflictPolicy] = None,
-        pops: Optional[str] = None,
-        hash_tags: bool = False,
-    ) -> Keyspace:
-        """Creates a keyspace and returns it. Raises `AlreadyExists` if the name is taken."""
-        settings = keyspace_settings(mode, shards, zones, home, conflicts, pops, hash_tags)
-        await answered(_native.create_keyspace(self._native, arguments.name(name), settings))
+    async def create_keyspace(self, name: str, **given: Unpack[KeyspaceOptions]) -> Keyspace:
+        """Creates a keyspace and returns it. Raises `AlreadyExists` if the name is taken.
+
+        The arguments are the options of `kv keyspace create`, such as `mode="sync"` or `max_size=10 << 30`.
+        """
+        await answered(_native.create_keyspace(self._native, arguments.name(name), keyspace_settings(given)))
         return self[name]
+
+    async def alter_keyspace(self, name: str, **given: Unpack[KeyspaceOptions]) -> None:
+        """Changes the given options of a keyspace in one step. A change that moves data continues in the background."""
+        await answered(_native.alter_keyspace(self._native, arguments.name(name), keyspace_settings(given)))
 
     async def list_keyspaces(self) -> List[KeyspaceInfo]:
         """Returns the name, mode and number of shards of each keyspace."""

@@ -172,7 +172,7 @@ impl<'a> ZoneLoss<'a> {
         let pin = ControlRequest::Leaders(LeaderChange::Pin { name, layout }).into();
         self.request_until("spreading the leaders", Some(&pin), |catalog| {
             let keyspace = catalog.keyspace_named(PLAIN);
-            keyspace.is_some_and(|one| catalog.lineages.get(one.lineage).pinned_leaders == layout)
+            keyspace.is_some_and(|one| catalog.pinned_leaders(one) == layout)
         })?;
         self.wait(REBALANCE_NS)
     }

@@ -82,6 +82,7 @@ impl BackupContext<'_> {
         let manifest = KeyspaceManifest {
             name: name.clone(),
             settings: KeyspaceSettings::from(policy),
+            named_settings: keyspace.settings.clone(),
             hash_tags: keyspace.hash_tags,
             token_epoch: keyspace.token_epoch,
             cut_time_ms: cut.time_ms,

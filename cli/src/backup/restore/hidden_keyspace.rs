@@ -16,6 +16,8 @@ pub(crate) struct HiddenKeyspace {
     /// The change to the policy that must wait until the keyspace is published, if any. It enables
     /// last-writer-wins, which earlier releases cannot do during a restore.
     pub(super) deferred_policy: Option<wire::Policy>,
+    /// The settings that must wait for the same, because an upgrade is not finished.
+    pub(super) deferred_settings: std::collections::BTreeMap<String, String>,
 }
 
 impl HiddenKeyspace {
@@ -32,6 +34,7 @@ impl HiddenKeyspace {
             shards: created.shards,
             policy,
             conflicts,
+            deferred_settings: created.deferred_settings,
             deferred_policy: (conflicts == ConflictMode::NewestDeferred).then(|| wire::Policy {
                 conflicts: requested.conflicts.clone(),
                 keep_losers_ms: requested.keep_losers_ms,

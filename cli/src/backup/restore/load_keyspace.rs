@@ -42,7 +42,13 @@ pub(in crate::backup) async fn load<'a>(
 
         // With the same number of shards, each shard of the backup maps to one shard of the keyspace.
         let shards = from.shards.len().saturating_as::<u32>();
-        let hidden = target.begin_restore(&plan.name, from.hash_tags, shards, &plan.policy);
+        let hidden = target.begin_restore(
+            &plan.name,
+            from.hash_tags,
+            shards,
+            &plan.policy,
+            &plan.settings,
+        );
         let hidden = Box::pin(hidden).await?;
         started.push(hidden.id);
         if hidden.shards != shards {

@@ -6,6 +6,7 @@ use meridian_client::proto::admin::v1 as wire;
 use super::super::cluster::{self, ClusterOverview};
 use super::super::dest::BackupDestination;
 use super::replication_policy;
+use super::settings::RestoredSettings;
 use super::target_cluster::TargetCluster;
 use crate::app::App;
 use crate::args::RestoreArgs;
@@ -24,6 +25,7 @@ pub(in crate::backup) struct RestorePlan<'a> {
     pub(in crate::backup) from: &'a KeyspaceManifest,
     pub(in crate::backup) name: String,
     pub(in crate::backup) policy: wire::Policy,
+    pub(in crate::backup) settings: RestoredSettings,
     /// The zones that were left out of the restored keyspace's replication policy because they are
     /// unreachable. The user can add them later.
     pub(in crate::backup) excluded_zones: Vec<String>,
@@ -145,8 +147,18 @@ pub(super) fn build<'a>(
         // Zones that the user selected explicitly are never left out.
         let may_exclude = args.policy.zones.is_empty();
         let excluded = may_exclude.then(|| target.exclude_unreachable(&mut policy));
+        let (replaced, requested) = (
+            target.cluster.keyspace(name),
+            args.settings.to_wire(args.strict_zones),
+        );
         Ok(RestorePlan {
             from,
+            settings: RestoredSettings::resolve(
+                from,
+                replaced.filter(|_| args.all),
+                requested,
+                &policy.zones,
+            )?,
             name: name.to_owned(),
             policy,
             excluded_zones: excluded.unwrap_or_default(),

@@ -10,6 +10,7 @@ use meridian_client::{Client, Error, NodeAdmin, reason};
 
 use super::hidden_keyspace::HiddenKeyspace;
 use super::replication_policy;
+use super::settings::RestoredSettings;
 use crate::app::App;
 use crate::backup::cluster::ClusterOverview;
 use crate::backup::zone_nodes::{self, ZoneNodes, last_reason};
@@ -101,11 +102,14 @@ impl TargetCluster {
         has_hash_tags: bool,
         shards: u32,
         policy: &wire::Policy,
+        settings: &RestoredSettings,
     ) -> Result<HiddenKeyspace, Error> {
         let request = wire::RestoreBeginRequest {
             name: request_name(name, has_hash_tags),
             shards,
             policy: Some(policy.clone()),
+            settings: settings.requested.clone(),
+            backed_up_settings: settings.backed_up.clone(),
         };
         let call = |node: NodeAdmin| {
             let request = request.clone();
@@ -142,15 +146,16 @@ impl TargetCluster {
     }
 
     /// Makes a fully restored keyspace available to clients under its name. Then applies the
-    /// replication policy change that could not be made during the restore, if there is one.
+    /// changes that could not be made during the restore, if there are any.
     pub(crate) async fn publish(&self, loaded: &HiddenKeyspace) -> Result<(), Error> {
         self.send_restore_end(loaded.id, false).await?;
-        let Some(deferred) = &loaded.deferred_policy else {
+        if loaded.deferred_policy.is_none() && loaded.deferred_settings.is_empty() {
             return Ok(());
-        };
+        }
         let request = wire::KeyspaceAlterRequest {
             name: loaded.name.clone(),
-            policy: Some(deferred.clone()),
+            policy: loaded.deferred_policy.clone(),
+            settings: loaded.deferred_settings.clone(),
             ..wire::KeyspaceAlterRequest::default()
         };
         let call = |node: NodeAdmin| {

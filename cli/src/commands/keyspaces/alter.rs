@@ -30,6 +30,7 @@ pub(in crate::commands) async fn run(
         no_max_lag: alter.no_max_lag,
         cancel: alter.cancel,
         shards: alter.shards.unwrap_or(0),
+        settings: alter.named_settings(),
         ..wire::KeyspaceAlterRequest::default()
     };
     let wait = (!alter.no_wait && !alter.cancel).then_some(alter.wait);

@@ -25,7 +25,7 @@ use super::confirm;
 use super::control::catalog_survey::CatalogSurvey;
 use super::control::{self, ResendPolicy};
 use crate::app::App;
-use crate::args::{AlterArgs, ConfirmArgs, KeyspaceCommand, NewKeyspaceArgs, PolicyArgs};
+use crate::args::{AlterArgs, ConfirmArgs, KeyspaceCommand, PolicyArgs, SettingArgs};
 use crate::exit::{CommandResult, CommandStatus, Failure};
 use crate::{human_format, json};
 
@@ -40,8 +40,9 @@ pub(crate) async fn run(app: &mut App<'_>, command: KeyspaceCommand) -> CommandR
                 mode: String::new(),
                 shards: options.shards,
                 policy: Some(options.policy.to_wire()),
+                settings: options.named_settings(),
             };
-            Box::pin(create(app, &admin, request, &options)).await
+            Box::pin(create(app, &admin, request)).await
         }
         KeyspaceCommand::Alter(args) => Box::pin(change(app, &admin, args)).await,
         KeyspaceCommand::Show { name } => {
@@ -111,74 +112,38 @@ async fn delete(
     Ok(CommandStatus::Success)
 }
 
-/// Runs `kv keyspace alter`. Some options have a call of their own.
+/// Runs `kv keyspace alter`. A change of only settings is printed with the sizes that they limit.
 async fn change(app: &mut App<'_>, admin: &Admin, args: AlterArgs) -> CommandResult {
-    let done = if let Some(max_bytes) = args.max_size {
-        sizes::set_quota(app, admin, &args.name, max_bytes).await?;
-        "the quota was changed"
-    } else if let Some(layout) = &args.leaders {
-        sizes::set_leaders(app, admin, &args.name, layout).await?;
-        "the layout of the leaders was changed"
-    } else if let Some(length) = args.history {
-        sizes::set_history(app, admin, &args.name, length).await?;
-        "the length of the history was changed"
-    } else if let Some(is_strict) = args.strict_zones {
-        sizes::set_strict_zones(app, admin, &args.name, is_strict).await?;
-        "the option was changed"
-    } else {
+    if !args.has_only_settings() {
         return Box::pin(alter::run(app, admin, args)).await;
+    }
+
+    let request = wire::KeyspaceAlterRequest {
+        name: args.name.clone(),
+        settings: args.named_settings(),
+        ..wire::KeyspaceAlterRequest::default()
     };
+    Box::pin(alter::submit(admin, request)).await?;
+    control::await_propagation(app, admin).await;
 
     let shown = show_one(app, admin, &args.name).await;
-    shown.map_err(|failure| failure.after_change(done))
+    shown.map_err(|failure| failure.after_change("the settings were changed"))
 }
 
 async fn create(
     app: &mut App<'_>,
     admin: &Admin,
     request: wire::KeyspaceCreateRequest,
-    options: &NewKeyspaceArgs,
 ) -> CommandResult {
     let created = control::change(admin, ResendPolicy::Never, |node| {
         let request = request.clone();
         async move { node.keyspace_create(request).await }
     });
-    let mut created = Box::pin(created).await?.keyspace;
+    let created = Box::pin(created).await?.keyspace;
     control::await_propagation(app, admin).await;
 
-    if let Some(keyspace) = &mut created {
-        Box::pin(set_initial_limits(app, admin, &keyspace.name, options)).await?;
-        // The response describes the keyspace before those calls.
-        keyspace.strict_zones = options.strict_zones;
-    }
     show(app, created.as_slice())?;
     Ok(CommandStatus::Success)
-}
-
-/// Sets the options that have a call of their own, for a keyspace that the command has just created.
-pub(crate) async fn set_initial_limits(
-    app: &mut App<'_>,
-    admin: &Admin,
-    name: &str,
-    options: &NewKeyspaceArgs,
-) -> Result<(), Failure> {
-    let after_creation = |failure: Failure| failure.after_change("the keyspace was created");
-    if let Some(max_bytes) = options.max_size {
-        sizes::set_quota(app, admin, name, max_bytes)
-            .await
-            .map_err(after_creation)?;
-    }
-    if options.strict_zones {
-        sizes::set_strict_zones(app, admin, name, true)
-            .await
-            .map_err(after_creation)?;
-    }
-    if let Some(length) = options.history {
-        sizes::set_history(app, admin, name, length)
-            .await
-            .map_err(after_creation)?;
-    }
-    Ok(())
 }
 
 async fn show_one(app: &mut App<'_>, admin: &Admin, name: &str) -> CommandResult {
@@ -314,9 +279,7 @@ pub(crate) async fn failover(
         policy,
         no_max_lag: false,
         shards: None,
-        max_size: None,
-        leaders: None,
-        history: None,
+        settings: SettingArgs::default(),
         strict_zones: None,
         cancel: false,
         no_wait: false,

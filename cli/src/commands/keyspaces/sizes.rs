@@ -1,96 +1,15 @@
-//! Prints keyspaces with their sizes, and sets the options that are reported with them.
+//! Prints keyspaces with their sizes.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use az::SaturatingAs;
 use meridian_client::Admin;
 use meridian_client::proto::admin::v1 as wire;
 use serde_json::{Value, json};
 
 use crate::app::App;
-use crate::commands::control::{self, ResendPolicy};
 use crate::commands::usage::optional_details;
-use crate::exit::{CommandResult, CommandStatus, Failure};
+use crate::exit::{CommandResult, CommandStatus};
 use crate::human_format;
-
-/// Sets the quota of a keyspace, or removes it if `max_bytes` is 0.
-pub(super) async fn set_quota(
-    app: &mut App<'_>,
-    admin: &Admin,
-    name: &str,
-    max_bytes: u64,
-) -> Result<(), Failure> {
-    let change = control::change(admin, ResendPolicy::Safe, |node| async move {
-        let keyspace = name.to_owned();
-        node.keyspace_max_size(wire::MaxSizeRequest {
-            keyspace,
-            max_bytes,
-        })
-        .await
-    });
-    Box::pin(change).await?;
-
-    control::await_propagation(app, admin).await;
-    Ok(())
-}
-
-pub(super) async fn set_leaders(
-    app: &mut App<'_>,
-    admin: &Admin,
-    name: &str,
-    layout: &str,
-) -> Result<(), Failure> {
-    let change = control::change(admin, ResendPolicy::Safe, |node| async move {
-        let (keyspace, layout) = (name.to_owned(), layout.to_owned());
-        node.keyspace_leaders(wire::LeadersRequest { keyspace, layout })
-            .await
-    });
-    Box::pin(change).await?;
-
-    control::await_propagation(app, admin).await;
-    Ok(())
-}
-
-pub(super) async fn set_history(
-    app: &mut App<'_>,
-    admin: &Admin,
-    name: &str,
-    length: Duration,
-) -> Result<(), Failure> {
-    let history_ms = length.as_micros().div_ceil(1_000).saturating_as();
-    let change = control::change(admin, ResendPolicy::Safe, |node| async move {
-        let keyspace = name.to_owned();
-        node.keyspace_history(wire::HistoryRequest {
-            keyspace,
-            history_ms,
-        })
-        .await
-    });
-    Box::pin(change).await?;
-
-    control::await_propagation(app, admin).await;
-    Ok(())
-}
-
-pub(super) async fn set_strict_zones(
-    app: &mut App<'_>,
-    admin: &Admin,
-    name: &str,
-    is_strict: bool,
-) -> Result<(), Failure> {
-    let change = control::change(admin, ResendPolicy::Safe, |node| async move {
-        let keyspace = name.to_owned();
-        node.keyspace_strict_zones(wire::StrictZonesRequest {
-            keyspace,
-            is_strict,
-        })
-        .await
-    });
-    Box::pin(change).await?;
-
-    control::await_propagation(app, admin).await;
-    Ok(())
-}
 
 pub(super) async fn show(
     app: &mut App<'_>,

@@ -36,10 +36,10 @@ use super::source::ImportSource;
 use crate::app::App;
 use crate::args::{ImportArgs, NewKeyspaceArgs};
 use crate::backup::{
-    HiddenKeyspace, KeyspaceLoader, LoadOptions, TargetCluster, TtlPolicy, explain_abandoned,
-    report_pauses,
+    HiddenKeyspace, KeyspaceLoader, LoadOptions, RestoredSettings, TargetCluster, TtlPolicy,
+    explain_abandoned, report_pauses,
 };
-use crate::commands::keyspaces::{await_keyspace, set_initial_limits};
+use crate::commands::keyspaces::await_keyspace;
 use crate::commands::signals::SignalListener;
 use crate::exit::{CommandResult, CommandStatus, Failure};
 use crate::human_format;
@@ -63,11 +63,6 @@ pub(super) struct FirstImport {
 impl FirstImport {
     /// Makes the checks that need no input, because validating a large file takes minutes.
     pub(super) async fn prepare(app: &mut App<'_>, args: &ImportArgs) -> Result<Self, Failure> {
-        if args.creation.keyspace.strict_zones {
-            return Err(Failure::usage(
-                "--strict-zones would apply only after this import; create the keyspace with it first, and omit --create",
-            ));
-        }
         let directory = args
             .creation
             .sort_dir
@@ -102,7 +97,12 @@ impl FirstImport {
         let mut policy = options.policy.to_wire();
         // No earlier keyspace has issued fencing tokens that this one must exceed.
         policy.epoch = u64::MAX;
-        let hidden = target.begin_restore(&name, options.hash_tags, options.shards, &policy);
+        let settings = RestoredSettings {
+            requested: options.named_settings(),
+            ..RestoredSettings::default()
+        };
+        let hidden =
+            target.begin_restore(&name, options.hash_tags, options.shards, &policy, &settings);
         let hidden = Box::pin(hidden).await?;
 
         let fill = async {
@@ -135,7 +135,6 @@ impl FirstImport {
 
         let admin = target.client.admin();
         await_keyspace(app, &admin, &name).await;
-        Box::pin(set_initial_limits(app, &admin, &name, options)).await?;
         report(app.out, &name, &stats, keys)
     }
 }
@@ -207,7 +206,11 @@ async fn sort(
 /// Rejects records that exceed the quota, which nodes enforce only for the writes of clients.
 fn check_quota(runs: &SortedRuns, options: &NewKeyspaceArgs) -> Result<(), Failure> {
     let bytes = runs.content_bytes();
-    let Some(quota) = options.max_size.filter(|quota| (1..bytes).contains(quota)) else {
+    let Some(quota) = options
+        .settings
+        .max_size
+        .filter(|quota| (1..bytes).contains(quota))
+    else {
         return Ok(());
     };
     let [bytes, quota] = [bytes, quota].map(human_format::bytes);

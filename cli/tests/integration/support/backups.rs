@@ -325,6 +325,7 @@ impl Backups for MockNode {
             keyspace,
             shards,
             policy: Some(policy),
+            ..admin::RestoreBeginResponse::default()
         }))
     }
 

@@ -386,6 +386,9 @@ impl Kv for MockNode {
         self.state.lock().unwrap().check_running()?;
         Ok(Response::new(kv::HelloResponse {
             stamp_ms: now_ms(),
+            keyspace_settings: ["max-size", "history", "leaders", "strict-zones"]
+                .map(str::to_owned)
+                .into(),
             ..kv::HelloResponse::default()
         }))
     }

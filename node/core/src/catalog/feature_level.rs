@@ -257,6 +257,10 @@ impl FeatureLevel {
     /// Heartbeat responses carry the applied index. Same level as `DISK_FAULTS`.
     pub const APPLIED_REPORTS: Self = Self::DISK_FAULTS;
 
+    /// One layout and one catalog section carry all keyspace settings, and a strict keyspace gets no zone or witness
+    /// unasked. Same level as `DISK_FAULTS`.
+    pub const KEYSPACE_SETTINGS: Self = Self::DISK_FAULTS;
+
     /// The newest level that this release supports.
     pub const NEWEST: Self = Self::DISK_FAULTS;
 

@@ -2,32 +2,117 @@
 //!
 //! They belong to the keyspace's lineage (the id that it keeps across alters), so they survive mode
 //! changes and splits.
+//!
+//! A new setting needs a row at the end of [`settings_table!`]. Requests, the catalog's record, clients and backups
+//! then carry it.
 
 use std::collections::BTreeMap;
 
 use meridian_causal::ZoneId;
+use serde::{Deserialize, Serialize};
 
 use super::conflict_policy::ConflictPolicy;
 use super::feature_level::FeatureLevel;
 use super::leader_layout::LeaderLayout;
 use super::pop_policy::PopPolicy;
+use super::setting_values::{SettingError, SettingValue, ZoneNames};
 use super::wan_settings::ReadLeases;
 use super::{Catalog, Keyspace, Mode};
 use crate::ids::KeyspaceId;
 
-/// The settings of a keyspace. `None` means the default in the catalog, and no change in a request.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct KeyspaceSettings {
+/// Defines [`KeyspaceSettings`] and [`Setting`]. A row gives the setting's name, the lowest feature level at which a
+/// request may carry it, and whether a restore takes it from the backup. The position of a row is stored.
+macro_rules! settings_table {
+    ($($(#[$doc:meta])* $variant:ident($field:ident: $type:ty) = $name:literal, $level:ident, is_restored: $is_restored:literal;)*) => {
+        /// The settings of a keyspace. `None` means the default in the catalog, and no change in a request.
+        #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+        pub struct KeyspaceSettings {
+            $($(#[$doc])* pub $field: Option<$type>,)*
+        }
+
+        /// One setting of a keyspace, with its value.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+        pub enum Setting {
+            $($(#[$doc])* $variant($type),)*
+        }
+
+        impl Setting {
+            /// The name of each setting, and whether a restore takes it from the backup.
+            pub const ALL: &[(&str, bool)] = &[$(($name, $is_restored)),*];
+
+            /// Parses the setting called `name`.
+            pub fn parse(name: &str, text: &str, zones: &ZoneNames) -> Result<Self, SettingError> {
+                match name {
+                    $($name => SettingValue::parse(text, zones).map(Self::$variant),)*
+                    _ => Err(SettingError::UnknownName),
+                }
+            }
+
+            /// Returns the setting's name and the text of its value.
+            pub fn print(self, zones: &ZoneNames) -> (&'static str, String) {
+                match self {
+                    $(Self::$variant(value) => ($name, value.print(zones)),)*
+                }
+            }
+
+            /// Returns the lowest feature level at which a [`KeyspaceChange`](crate::api::request::KeyspaceChange) may have
+            /// this setting.
+            pub const fn required_level(self) -> FeatureLevel {
+                match self {
+                    $(Self::$variant(_) => FeatureLevel::$level,)*
+                }
+            }
+
+            fn is_default(self) -> bool {
+                match self {
+                    $(Self::$variant(value) => value == <$type>::default(),)*
+                }
+            }
+        }
+
+        impl KeyspaceSettings {
+            /// Returns the settings that are specified.
+            pub fn specified(self) -> impl Iterator<Item = Setting> {
+                [$(self.$field.map(Setting::$variant)),*].into_iter().flatten()
+            }
+
+            /// Specifies a setting, and returns whether it already was.
+            pub const fn set(&mut self, setting: Setting) -> bool {
+                match setting {
+                    $(Setting::$variant(value) => self.$field.replace(value).is_some(),)*
+                }
+            }
+        }
+    };
+}
+
+settings_table! {
     /// Which of a key's concurrent versions are visible.
-    pub conflicts: Option<ConflictPolicy>,
-    /// Which replicas may serve linearizable reads without a round trip, in `sync` mode.
-    pub read_leases: Option<ReadLeases>,
-    /// Where lists may be popped, in `async` mode.
-    pub pops: Option<PopPolicy>,
+    Conflicts(conflicts: ConflictPolicy) = "conflicts", COUNTERS, is_restored: true;
+    /// Which replicas may serve linearizable reads without a round trip, in `sync` mode. It depends on the clocks of
+    /// the cluster.
+    ReadLeases(read_leases: ReadLeases) = "read-leases", WAN, is_restored: false;
+    /// Where lists may be popped, in `async` mode. The original of a restored keyspace may hand out the same elements.
+    Pops(pops: PopPolicy) = "pops", WAN, is_restored: false;
     /// The time for which shards keep their changes for watchers, in addition to `watch_bytes`.
-    pub history_ms: Option<u64>,
+    History(history_ms: u64) = "history", CHANGE_FEED, is_restored: true;
     /// Whether keys and values must not even pass through a zone that does not store the keyspace.
-    pub strict_zones: Option<bool>,
+    StrictZones(strict_zones: bool) = "strict-zones", MULTI_SITE, is_restored: true;
+    /// The size of the live data at which growing writes are rejected, or 0 for no limit.
+    MaxSize(max_bytes: u64) = "max-size", KEYSPACE_SETTINGS, is_restored: true;
+    /// The layout of the leaders, if it does not depend on the load.
+    Leaders(leaders: Option<LeaderLayout>) = "leaders", KEYSPACE_SETTINGS, is_restored: true;
+}
+
+impl FromIterator<Setting> for KeyspaceSettings {
+    /// Of two values for one setting, the later one counts.
+    fn from_iter<I: IntoIterator<Item = Setting>>(all: I) -> Self {
+        let mut settings = Self::default();
+        for setting in all {
+            settings.set(setting);
+        }
+        settings
+    }
 }
 
 impl KeyspaceSettings {
@@ -38,37 +123,19 @@ impl KeyspaceSettings {
 
     /// Returns these settings with those that `change` specifies replaced. A default value becomes
     /// `None`, so that equal settings are stored alike.
+    #[must_use]
     pub fn changed_by(self, change: Self) -> Self {
-        fn merge<T: Default + PartialEq>(current: Option<T>, requested: Option<T>) -> Option<T> {
-            requested.or(current).filter(|value| *value != T::default())
-        }
-
-        Self {
-            conflicts: merge(self.conflicts, change.conflicts),
-            read_leases: merge(self.read_leases, change.read_leases),
-            pops: merge(self.pops, change.pops),
-            history_ms: merge(self.history_ms, change.history_ms),
-            strict_zones: merge(self.strict_zones, change.strict_zones),
-        }
+        let merged: Self = self.specified().chain(change.specified()).collect();
+        merged
+            .specified()
+            .filter(|setting| !setting.is_default())
+            .collect()
     }
 
     /// Returns the lowest feature level at which a request may specify these settings.
     pub(crate) fn required_level(self) -> FeatureLevel {
-        let Self {
-            conflicts,
-            read_leases,
-            pops,
-            history_ms,
-            strict_zones,
-        } = self;
-        let levels = [
-            conflicts.map(|_| FeatureLevel::COUNTERS),
-            read_leases.map(|_| FeatureLevel::WAN),
-            pops.map(|_| FeatureLevel::WAN),
-            history_ms.map(|_| FeatureLevel::CHANGE_FEED),
-            strict_zones.map(|_| FeatureLevel::MULTI_SITE),
-        ];
-        levels.into_iter().flatten().max().unwrap_or_default()
+        let levels = self.specified().map(Setting::required_level);
+        levels.max().unwrap_or_default()
     }
 }
 
@@ -81,10 +148,6 @@ pub struct LineageRecord {
     pub original_shards: Option<u16>,
     /// Whether keys are assigned to shards by their hash tags.
     pub has_hash_tags: bool,
-    /// The size of the live data at which growing writes are rejected.
-    pub max_bytes: Option<u64>,
-    /// The layout of the leaders, if it does not depend on the load.
-    pub pinned_leaders: Option<LeaderLayout>,
 }
 
 /// The record of each lineage.
@@ -113,6 +176,17 @@ impl Lineages {
 
     pub(crate) fn remove(&mut self, lineage: KeyspaceId) {
         self.0.remove(&lineage);
+    }
+
+    /// Returns these records without their settings.
+    pub(crate) fn without_settings(&self) -> Self {
+        let mut rest = self.clone();
+        for lineage in self.0.keys() {
+            rest.update(*lineage, |record| {
+                record.settings = KeyspaceSettings::default()
+            });
+        }
+        rest
     }
 
     /// Returns one field of every lineage that has it.
@@ -155,6 +229,11 @@ impl Catalog {
     /// Returns whether a keyspace's data must stay in its zones.
     pub fn has_strict_zones(&self, keyspace: &Keyspace) -> bool {
         self.settings(keyspace).strict_zones == Some(true)
+    }
+
+    /// Returns the layout of a keyspace's leaders, if it does not depend on the load.
+    pub fn pinned_leaders(&self, keyspace: &Keyspace) -> Option<LeaderLayout> {
+        self.settings(keyspace).leaders.flatten()
     }
 
     /// Returns the conflict policy of a keyspace.
@@ -222,5 +301,35 @@ mod tests {
 
         catalog.change_settings(LINEAGE, pops(PopPolicy::Reject));
         assert_eq!(catalog, Catalog::default());
+    }
+
+    #[test]
+    fn every_setting_is_parsed_from_its_own_text() {
+        let zones = ZoneNames::from([(ZoneId(2), "eu".to_owned())]);
+        let texts = [
+            "newest:5", "leader", "zone:eu", "86400000", "on", "1024", "spread",
+        ];
+        assert_eq!(texts.len(), Setting::ALL.len());
+
+        for ((name, _), text) in Setting::ALL.iter().zip(texts) {
+            let setting = Setting::parse(name, text, &zones).unwrap();
+            assert_eq!(setting.print(&zones), (*name, text.to_owned()));
+        }
+    }
+
+    #[test]
+    fn unknown_name_value_or_zone_is_no_setting() {
+        let parse = |name, text| Setting::parse(name, text, &ZoneNames::new()).unwrap_err();
+        assert_eq!(parse("colour", "red"), SettingError::UnknownName);
+        assert_eq!(
+            parse("pops", "zone:eu"),
+            SettingError::UnknownZone("eu".to_owned())
+        );
+        for (name, _) in Setting::ALL {
+            assert!(
+                matches!(parse(name, "10G"), SettingError::Expected(_)),
+                "{name}"
+            );
+        }
     }
 }

@@ -7,6 +7,7 @@
 use meridian_causal::ZoneId;
 
 use super::feature_level::FeatureLevel;
+use super::keyspace_settings::Setting;
 use super::leader_layout::{LeaderChange, LeaderLayout};
 use super::{Catalog, GroupRecord, Keyspace};
 use crate::error::Error;
@@ -15,7 +16,7 @@ use crate::ids::{NodeId, ReplicaId};
 impl Catalog {
     /// Returns the layout of a keyspace's leaders in `zone`.
     pub fn leader_layout(&self, keyspace: &Keyspace, zone: ZoneId) -> LeaderLayout {
-        let pinned = self.lineages.get(keyspace.lineage).pinned_leaders;
+        let pinned = self.pinned_leaders(keyspace);
         // A group that spans zones has only one voter in each.
         if self.level < FeatureLevel::GATHERED_LEADERS || zone == ZoneId::GLOBAL {
             LeaderLayout::Spread
@@ -66,8 +67,7 @@ impl Catalog {
                     .keyspace_named(&name)
                     .ok_or(Error::KeyspaceNotFound)?
                     .lineage;
-                self.lineages
-                    .update(lineage, |record| record.pinned_leaders = layout);
+                self.change_settings(lineage, [Setting::Leaders(layout)].into_iter().collect());
             }
             LeaderChange::Load { node, is_busy } => {
                 self.busy_nodes.remove(&node);

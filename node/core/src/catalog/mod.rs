@@ -25,6 +25,7 @@ pub mod quotas;
 pub mod rebuilds;
 pub(crate) mod replication_peers;
 pub mod replication_policy;
+pub mod setting_values;
 pub mod shard_split;
 mod sharding;
 pub mod users;

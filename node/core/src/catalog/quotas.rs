@@ -26,6 +26,6 @@ pub enum QuotaChange {
 impl Catalog {
     /// Returns the size quota of a keyspace.
     pub fn max_bytes(&self, keyspace: &Keyspace) -> Option<u64> {
-        self.lineages.get(keyspace.lineage).max_bytes
+        self.settings(keyspace).max_bytes
     }
 }

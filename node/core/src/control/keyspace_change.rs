@@ -4,6 +4,7 @@
 //! fixed as their layouts.
 
 use super::validation::invalid_argument;
+use super::zone_consent::ZoneConsent;
 use super::{keyspace_alter, keyspace_create, keyspace_restore};
 use crate::api::request::{KeyspaceAction, KeyspaceChange, Response};
 use crate::catalog::keyspace_settings::KeyspaceSettings;
@@ -17,38 +18,33 @@ pub(super) fn apply(
     mut change: KeyspaceChange,
     nonce: u64,
 ) -> Result<Response, Error> {
-    if !depends_on_policy(change.settings) {
+    let (settings, consent) = (change.settings, ZoneConsent::of(catalog, &change));
+    let depends_on_policy = settings.read_leases.is_some() || settings.pops.is_some();
+    if !depends_on_policy && consent.is_none() {
         return apply_in_place(catalog, change, nonce);
     }
 
     // This affects only a restore under the name of an existing keyspace, which inherits that
     // keyspace's conflict policy unless it specifies one.
-    if let Some(named) = catalog.keyspace_named(&change.name) {
+    if let Some(named) = catalog
+        .keyspace_named(&change.name)
+        .filter(|_| depends_on_policy)
+    {
         change
             .settings
             .conflicts
             .get_or_insert(catalog.conflict_policy(named));
     }
 
-    // These settings can be checked only after the action, which must not remain if they fail.
-    let settings = change.settings;
+    // The policy is known only after the action, which must not remain if a check fails.
     let mut changed = catalog.clone();
     let response = apply_in_place(&mut changed, change, nonce)?;
-    check_against_policy(settings, target_policy(&changed, &response)?)?;
+    let policy = target_policy(&changed, &response)?;
+    check_against_policy(settings, policy)?;
+    consent.map_or(Ok(()), |consent| consent.check(policy, &changed))?;
 
     *catalog = changed;
     Ok(response)
-}
-
-/// Returns whether the keyspace's replication policy can make `settings` invalid.
-fn depends_on_policy(settings: KeyspaceSettings) -> bool {
-    let others = KeyspaceSettings {
-        conflicts: None,
-        history_ms: None,
-        strict_zones: None,
-        ..settings
-    };
-    !others.is_empty()
 }
 
 fn apply_in_place(

@@ -30,6 +30,7 @@ mod shard_split;
 mod users;
 mod validation;
 mod wan_settings;
+mod zone_consent;
 mod zone_copies;
 mod zone_retirement;
 mod zones;

@@ -3,6 +3,7 @@
 use super::validation::{ACK, invalid_argument};
 use crate::api::request::Response;
 use crate::catalog::Catalog;
+use crate::catalog::keyspace_settings::Setting;
 use crate::catalog::quotas::QuotaChange;
 use crate::catalog::users::Users;
 use crate::error::Error;
@@ -18,9 +19,8 @@ pub(super) fn apply(
                 .keyspace_named(&name)
                 .ok_or(Error::KeyspaceNotFound)?
                 .lineage;
-            catalog
-                .lineages
-                .update(lineage, |record| record.max_bytes = max_bytes);
+            let setting = Setting::MaxSize(max_bytes.unwrap_or(0));
+            catalog.change_settings(lineage, [setting].into_iter().collect());
         }
         QuotaChange::UserRate { name, .. } if !is_user(users, &name) => {
             return Err(invalid_argument(format!(

@@ -316,7 +316,7 @@ pub(crate) fn control_learners(seed: &ClusterSeed) -> Vec<ReplicaId> {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use rand::rngs::StdRng;
     use rand::{Rng, SeedableRng};
 
@@ -352,6 +352,15 @@ mod tests {
                     peer_addr: String::new(),
                 })
                 .collect(),
+        }
+    }
+
+    pub(in crate::control) fn new_catalog(zones: u16, nodes: u64) -> Catalog {
+        let catalog =
+            initial_catalog(&seed(zones, nodes), 1, Policy::default(), 7, [0; 32], 9).unwrap();
+        Catalog {
+            level: FeatureLevel::NEWEST,
+            ..catalog
         }
     }
 

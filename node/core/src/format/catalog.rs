@@ -11,6 +11,7 @@ use super::body::{BodyReader, BodyWriter};
 use super::catalog_sections::CatalogSections;
 use crate::catalog::conflict_policy::ConflictPolicy;
 use crate::catalog::feature_level::FeatureLevel;
+use crate::catalog::keyspace_settings::Lineages;
 use crate::catalog::node_failures::NodeFailures;
 use crate::catalog::pop_policy::PopPolicy;
 use crate::catalog::quorum_recovery::RecoveryState;
@@ -46,9 +47,20 @@ fn format_at(level: FeatureLevel) -> u8 {
     }
 }
 
+/// Returns the part of the lineages that has a column for each field. From `KEYSPACE_SETTINGS` on, the settings share one
+/// section instead.
+fn in_columns(catalog: &Catalog) -> Lineages {
+    if catalog.level < FeatureLevel::KEYSPACE_SETTINGS {
+        catalog.lineages.clone()
+    } else {
+        catalog.lineages.without_settings()
+    }
+}
+
 impl LeveledRecord for Catalog {
     fn to_record(&self, header: RecordHeader) -> Bytes {
-        let conflicts = self.lineages.column(|record| record.settings.conflicts);
+        let lineages = in_columns(self);
+        let conflicts = lineages.column(|record| record.settings.conflicts);
 
         let mut body = BodyWriter::new(format_at(self.level), header, 1024);
         body.put_since(OLDEST, &CatalogBase::from(self));
@@ -57,8 +69,8 @@ impl LeveledRecord for Catalog {
         body.put_since(WITH_CONFLICTS, &conflicts);
         body.put_since(WITH_ZONE_STATES, &self.lease_grace);
         body.put_since(WITH_ZONE_STATES, &self.zone_states);
-        body.put_since(WITH_WAN, &WanFields::of(self));
-        body.put_since(WITH_SECTIONS, &CatalogSections::of(self));
+        body.put_since(WITH_WAN, &WanFields::of(self, &lineages));
+        body.put_since(WITH_SECTIONS, &CatalogSections::of(self, &lineages));
         body.finish()
     }
 
@@ -152,8 +164,7 @@ pub(crate) struct WanTables {
 }
 
 impl WanFields {
-    fn of(catalog: &Catalog) -> Self {
-        let lineages = &catalog.lineages;
+    fn of(catalog: &Catalog, lineages: &Lineages) -> Self {
         let keyspaces = catalog.keyspaces.values();
         let witnesses =
             keyspaces.filter_map(|keyspace| Some((keyspace.id, keyspace.policy.witness?)));

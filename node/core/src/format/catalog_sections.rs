@@ -9,9 +9,12 @@
 
 use std::collections::BTreeMap;
 
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::Catalog;
+use crate::catalog::feature_level::FeatureLevel;
+use crate::catalog::keyspace_settings::{Lineages, Setting};
 use crate::ids::KeyspaceId;
 use crate::store::record::{self, RecordError};
 
@@ -27,43 +30,61 @@ const PINNED_LEADERS: u16 = 8;
 const BUSY_NODES: u16 = 9;
 const HISTORY_LENGTHS: u16 = 10;
 const STRICT_ZONES: u16 = 11;
+const SETTINGS: u16 = 12;
 
 /// The encoded sections of a catalog, by number.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct CatalogSections(BTreeMap<u16, Vec<u8>>);
 
+/// Decodes a section that has a value for each lineage, from which `settings_of` makes its settings.
+fn read_settings<T: DeserializeOwned, S: IntoIterator<Item = Setting>>(
+    catalog: &mut Catalog,
+    bytes: &[u8],
+    settings_of: impl Fn(T) -> S,
+) -> Result<(), RecordError> {
+    for (lineage, value) in record::decode_body::<BTreeMap<KeyspaceId, T>>(bytes)? {
+        catalog.change_settings(lineage, settings_of(value).into_iter().collect());
+    }
+    Ok(())
+}
+
 impl CatalogSections {
-    /// Encodes the sections of `catalog`.
-    pub(super) fn of(catalog: &Catalog) -> Self {
+    /// Encodes the sections of `catalog`. `columns` has the fields of its lineages that take a section each.
+    pub(super) fn of(catalog: &Catalog, columns: &Lineages) -> Self {
         let mut sections = Self::default();
         sections.insert(GRANTS_REQUIRED, &catalog.grants_required);
         sections.insert(ZONE_COPIES, &catalog.copies);
-        let tagged = catalog
-            .lineages
-            .column(|record| record.has_hash_tags.then_some(()));
-        sections.insert(HASH_TAGS, &tagged.into_keys().collect::<Vec<_>>());
         sections.insert(LOSSES, &catalog.losses);
-        sections.insert(
-            SIZE_QUOTAS,
-            &catalog.lineages.column(|record| record.max_bytes),
-        );
         sections.insert(USER_RATES, &catalog.user_rates);
         sections.insert(DELETED_EPOCH, &catalog.deleted_epoch);
+        sections.insert(BUSY_NODES, &catalog.busy_nodes);
+
+        let tagged = columns.column(|record| record.has_hash_tags.then_some(()));
+        sections.insert(HASH_TAGS, &tagged.into_keys().collect::<Vec<_>>());
+        sections.insert(
+            SIZE_QUOTAS,
+            &columns.column(|record| record.settings.max_bytes),
+        );
         sections.insert(
             PINNED_LEADERS,
-            &catalog.lineages.column(|record| record.pinned_leaders),
+            &columns.column(|record| record.settings.leaders?),
         );
-        sections.insert(BUSY_NODES, &catalog.busy_nodes);
         sections.insert(
             HISTORY_LENGTHS,
-            &catalog.lineages.column(|record| record.settings.history_ms),
+            &columns.column(|record| record.settings.history_ms),
         );
         sections.insert(
             STRICT_ZONES,
-            &catalog
-                .lineages
-                .column(|record| record.settings.strict_zones),
+            &columns.column(|record| record.settings.strict_zones),
         );
+
+        if catalog.level >= FeatureLevel::KEYSPACE_SETTINGS {
+            let lists = catalog.lineages.column(|record| {
+                (!record.settings.is_empty())
+                    .then(|| record.settings.specified().collect::<Vec<_>>())
+            });
+            sections.insert(SETTINGS, &lists);
+        }
         sections
     }
 
@@ -81,27 +102,18 @@ impl CatalogSections {
                     }
                 }
                 LOSSES => catalog.losses = record::decode_body(bytes)?,
-                SIZE_QUOTAS => catalog
-                    .lineages
-                    .set_column(record::decode_body(bytes)?, |record| &mut record.max_bytes),
+                SIZE_QUOTAS => read_settings(catalog, bytes, |max| [Setting::MaxSize(max)])?,
                 USER_RATES => catalog.user_rates = record::decode_body(bytes)?,
                 DELETED_EPOCH => catalog.deleted_epoch = record::decode_body(bytes)?,
-                PINNED_LEADERS => catalog
-                    .lineages
-                    .set_column(record::decode_body(bytes)?, |record| {
-                        &mut record.pinned_leaders
-                    }),
+                PINNED_LEADERS => {
+                    read_settings(catalog, bytes, |layout| [Setting::Leaders(Some(layout))])?
+                }
                 BUSY_NODES => catalog.busy_nodes = record::decode_body(bytes)?,
-                HISTORY_LENGTHS => catalog
-                    .lineages
-                    .set_column(record::decode_body(bytes)?, |record| {
-                        &mut record.settings.history_ms
-                    }),
-                STRICT_ZONES => catalog
-                    .lineages
-                    .set_column(record::decode_body(bytes)?, |record| {
-                        &mut record.settings.strict_zones
-                    }),
+                HISTORY_LENGTHS => read_settings(catalog, bytes, |time| [Setting::History(time)])?,
+                STRICT_ZONES => {
+                    read_settings(catalog, bytes, |is_on| [Setting::StrictZones(is_on)])?
+                }
+                SETTINGS => read_settings(catalog, bytes, |list: Vec<Setting>| list)?,
                 unknown => {
                     return Err(RecordError::body(format!(
                         "the catalog has section {unknown}, which a newer release wrote; run that release"
@@ -135,7 +147,11 @@ mod tests {
 
     #[test]
     fn unused_feature_has_no_section() {
-        assert!(CatalogSections::of(&catalog()).0.is_empty());
+        assert!(
+            CatalogSections::of(&catalog(), &Lineages::default())
+                .0
+                .is_empty()
+        );
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! The layouts of a change to a keyspace, which requests and the control group's log share.
 //!
-//! Each release that added a setting also added a layout. A change takes the oldest layout that can
-//! carry it, so that nodes of earlier releases understand as many changes as possible.
+//! `KeyspaceWithSettings` carries any change. The other layouts are in stored logs, and a change that fits one of them
+//! still takes it, so that nodes of the previous release understand it.
 
 use serde::{Deserialize, Serialize};
 
@@ -9,7 +9,8 @@ use crate::api::request::{
     KeyspaceAction, KeyspaceAlter, KeyspaceChange, KeyspaceCreate, WanChange,
 };
 use crate::catalog::conflict_policy::ConflictPolicy;
-use crate::catalog::keyspace_settings::KeyspaceSettings;
+use crate::catalog::feature_level::FeatureLevel;
+use crate::catalog::keyspace_settings::{KeyspaceSettings, Setting};
 use crate::catalog::pop_policy::PopPolicy;
 use crate::catalog::wan_settings::ReadLeases;
 
@@ -30,12 +31,22 @@ impl From<KeyspaceChange> for ChangeLayout {
             settings,
         }: KeyspaceChange,
     ) -> Self {
+        if settings.required_level() >= FeatureLevel::KEYSPACE_SETTINGS {
+            let settings = settings.specified().collect();
+            return Self::Wan(Box::new(WireWanChange::KeyspaceWithSettings {
+                name,
+                action,
+                settings,
+            }));
+        }
+
         let KeyspaceSettings {
             conflicts,
             read_leases,
             pops,
             history_ms,
             strict_zones,
+            ..
         } = settings;
         if history_ms.is_some() || strict_zones.is_some() {
             return Self::Wan(Box::new(WireWanChange::KeyspaceWithLimits {
@@ -127,6 +138,11 @@ pub(crate) enum WireWanChange {
         history_ms: Option<u64>,
         strict_zones: Option<bool>,
     },
+    KeyspaceWithSettings {
+        name: String,
+        action: Option<KeyspaceAction>,
+        settings: Vec<Setting>,
+    },
 }
 
 impl WireWanChange {
@@ -142,7 +158,10 @@ impl WireWanChange {
                 strict_zones,
                 ..
             } => (history_ms, strict_zones),
-            Self::Keyspace { .. } | Self::Region { .. } | Self::BandwidthCap { .. } => (None, None),
+            Self::Keyspace { .. }
+            | Self::KeyspaceWithSettings { .. }
+            | Self::Region { .. }
+            | Self::BandwidthCap { .. } => (None, None),
         };
         match self {
             Self::Keyspace {
@@ -168,7 +187,17 @@ impl WireWanChange {
                     pops,
                     history_ms,
                     strict_zones,
+                    ..KeyspaceSettings::default()
                 },
+            }),
+            Self::KeyspaceWithSettings {
+                name,
+                action,
+                settings,
+            } => on_keyspace(KeyspaceChange {
+                name,
+                action,
+                settings: settings.into_iter().collect(),
             }),
             Self::Region { zones, region } => on_wan(WanChange::Region { zones, region }),
             Self::BandwidthCap { zones, bits_per_s } => {

@@ -62,8 +62,8 @@ macro_rules! audit_targets {
 }
 
 audit_targets! {
-    KeyspaceCreateRequest: request => request.name;
-    KeyspaceAlterRequest: request => request.name;
+    KeyspaceCreateRequest: request => request.name, format_settings(&request.settings)?;
+    KeyspaceAlterRequest: request => request.name, format_settings(&request.settings)?;
     KeyspaceDeleteRequest: request => request.name;
     KeyspaceUnlockRequest: request => request.name;
     UpgradeFinishRequest: _request => "the cluster".to_owned();
@@ -79,7 +79,7 @@ audit_targets! {
     NodeHoldRequest: request => request.name;
     DeadAfterRequest: request => format!("{} ms", request.ms);
     NodeRebuildRequest: _request => "this node".to_owned();
-    RestoreBeginRequest: request => request.name;
+    RestoreBeginRequest: request => request.name, format_settings(&request.settings)?;
     RestoreEndRequest: request => format!("keyspace {}", request.keyspace);
     RoleCreateRequest: request => format!("role {}", request.role);
     RoleDeleteRequest: request => format!("role {}", request.role);
@@ -104,6 +104,14 @@ audit_targets! {
     ZoneBandwidthRequest: request => format_zone_pair(&request.zone, &request.other_zone);
     ZoneRegionRequest: request => format!("zones {}", request.zones.join(" "));
     FaultLossRequest: request => format_zone_pair(&request.from, &request.to);
+}
+
+fn format_settings(settings: &std::collections::BTreeMap<String, String>) -> Option<String> {
+    let pairs: Vec<String> = settings
+        .iter()
+        .map(|(name, text)| format!("{name}={text}"))
+        .collect();
+    (!pairs.is_empty()).then(|| pairs.join(" "))
 }
 
 fn format_grant(grant: &pb::Grant) -> String {

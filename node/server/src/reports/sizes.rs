@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use futures::future::join_all;
 use meridian_causal::ZoneId;
 use meridian_core::api::request::{GroupStatus, ZoneLag};
+use meridian_core::catalog::setting_values::SettingValue as _;
 use meridian_core::catalog::{Catalog, Keyspace};
 use meridian_core::ids::KeyspaceId;
 use meridian_proto::admin::v1::KeyspaceSize;
@@ -90,8 +91,7 @@ pub(crate) fn total(
         tombstones: best.values().map(|replica| replica.tombstones).sum(),
         backlog_bytes: own.iter().map(|replica| replica.backlog_bytes).sum(),
         max_bytes: catalog.max_bytes(keyspace),
-        leaders: leader_layout::to_wire(catalog.lineages.get(keyspace.lineage).pinned_leaders)
-            .to_owned(),
+        leaders: catalog.pinned_leaders(keyspace).print(&catalog.zones),
         busy_zones: leader_layout::busy_zones(catalog, keyspace),
         history_ms: catalog.settings(keyspace).history_ms.unwrap_or(0),
         history_since_ms: None,

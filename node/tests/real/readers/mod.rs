@@ -38,6 +38,7 @@ async fn create(cluster: &Cluster, mode: &str) -> Keyspace {
         mode: mode.into(),
         shards: 4,
         policy: Some(policy(mode)),
+        ..admin::KeyspaceCreateRequest::default()
     };
     eventually(async || {
         cluster

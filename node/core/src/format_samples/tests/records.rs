@@ -170,16 +170,24 @@ fn catalog_sections(records: &mut Records) {
     records.catalog_section(5, |catalog| {
         catalog
             .lineages
-            .set_column(generate(0), |record| &mut record.max_bytes);
+            .set_column(generate(0), |record| &mut record.settings.max_bytes);
     });
     records.catalog_section(6, |catalog| catalog.user_rates = generate(0));
     records.catalog_section(7, |catalog| catalog.deleted_epoch = 5);
     records.catalog_section(8, |catalog| {
-        catalog
-            .lineages
-            .set_column(generate(0), |record| &mut record.pinned_leaders);
+        for (lineage, layout) in generate::<BTreeMap<_, _>>(0) {
+            catalog.lineages.update(lineage, |record| {
+                record.settings.leaders = Some(Some(layout))
+            });
+        }
     });
     records.catalog_section(9, |catalog| catalog.busy_nodes = generate(0));
+    records.catalog_section(12, |catalog| {
+        catalog.level = FeatureLevel::KEYSPACE_SETTINGS;
+        catalog.lineages.update(KeyspaceId(3), |record| {
+            (record.settings.max_bytes, record.settings.strict_zones) = (Some(1_000), Some(true));
+        });
+    });
     records.catalog_section(11, |catalog| {
         catalog
             .lineages

@@ -59,6 +59,7 @@ fn check_other_enums(file: &mut SampleFile) {
     check_each! { check_enum, file, [
         catalog::conflict_policy::ConflictPolicy,
         catalog::GroupReport,
+        catalog::keyspace_settings::Setting,
         catalog::LeaseGraceReport,
         catalog::MirrorMoveStep,
         catalog::WriteRecoveryStatus,

@@ -41,6 +41,10 @@ pub(crate) fn keyspace_to_wire(catalog: &Catalog, keyspace: &Keyspace) -> pb::Ke
         shards: u32::from(keyspace.shards),
         hash_tags: catalog.sharding(keyspace).has_hash_tags,
         strict_zones: catalog.has_strict_zones(keyspace),
+        settings: crate::convert::keyspace_settings::settings_to_wire(
+            catalog,
+            catalog.settings(keyspace),
+        ),
         token_epoch: keyspace.token_epoch(),
         recovered: catalog.is_recovered(keyspace.id),
         policy: Some(with_conflicts(

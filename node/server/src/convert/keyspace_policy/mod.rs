@@ -7,6 +7,7 @@ use az::SaturatingAs;
 use meridian_causal::ZoneId;
 use meridian_core::api::request::AlterAction;
 use meridian_core::catalog::conflict_policy::ConflictPolicy;
+use meridian_core::catalog::setting_values::KEEP_LOSERS_MS_DEFAULT;
 use meridian_core::catalog::{
     AckRequirement, Catalog, DefaultReadLevel, Mode, OnLagExceeded, OnZoneLoss, Policy,
     PolicyChange,
@@ -153,10 +154,6 @@ pub(crate) fn conflicts_from_wire(
     }
 }
 
-/// The default time for which a last-writer-wins keyspace keeps the siblings that lost to a newer
-/// one: one week, which leaves an operator time to inspect them.
-const KEEP_LOSERS_MS_DEFAULT: u64 = 7 * 24 * 60 * 60 * 1000;
-
 /// Converts a request to alter a keyspace, which must specify at most one action.
 ///
 /// The actions are: change settings, split the shards, cancel a change in progress, promote a mirror to be the home
@@ -179,7 +176,8 @@ pub(crate) fn alter_from_wire(
             || !policy.conflicts.is_empty()
             || !policy.read_leases.is_empty()
             || !policy.pops.is_empty()
-            || policy.keep_losers_ms.is_some(),
+            || policy.keep_losers_ms.is_some()
+            || (!request.settings.is_empty() && request.shards == 0),
         request.cancel,
         promote,
         request.give_up_return,

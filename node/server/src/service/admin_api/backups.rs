@@ -20,12 +20,13 @@ use meridian_proto::admin::v1::backups_server::Backups;
 use tonic::{Request, Response, Status};
 
 use super::catalog_change::combine_shards;
+use super::keyspace_changes::take_separate;
 use super::split_backups::open_backup_view;
 use super::{AdminCtx, authorize_operator};
 use crate::access::Authorized;
 use crate::api_error::ApiError;
 use crate::convert::keyspace_policy::{self, keyspace_to_wire};
-use crate::convert::keyspace_settings::settings_from_wire;
+use crate::convert::keyspace_settings::{restored_from_wire, settings_from_wire, settings_to_wire};
 use crate::convert::maps::require_whole;
 use crate::convert::request_scope::{RequestScope, take_hash_tags_suffix};
 use crate::convert::{backups as convert, view_tokens};
@@ -216,8 +217,17 @@ impl AdminService {
     ) -> Result<pb::RestoreBeginResponse, ApiError> {
         let has_hash_tags = take_hash_tags_suffix(&mut request.name);
         let catalog = self.calls.cluster.catalog();
-        let settings =
-            settings_from_wire(&catalog, ConflictPolicy::default(), request.policy.as_ref())?;
+        let requested = settings_from_wire(
+            &catalog,
+            ConflictPolicy::default(),
+            request.policy.as_ref(),
+            &request.settings,
+        )?;
+        let restored = restored_from_wire(&catalog, &request.backed_up_settings)?;
+        let mut settings: KeyspaceSettings =
+            restored.specified().chain(requested.specified()).collect();
+        let deferred = take_separate(&mut settings, catalog.level);
+
         let shards = Some(request.shards).filter(|shards| *shards > 0);
         let epoch = request.policy.as_ref().map_or(0, |policy| policy.epoch);
         let mut policy = keyspace_policy::from_wire(&catalog, "", request.policy)?;
@@ -249,6 +259,7 @@ impl AdminService {
             keyspace: u64::from(id.0),
             shards: encoded.shards,
             policy: encoded.policy,
+            deferred_settings: settings_to_wire(&catalog, deferred),
         })
     }
 

@@ -9,6 +9,7 @@ mod backups;
 mod catalog_change;
 mod console_status;
 mod fault_injection;
+mod keyspace_changes;
 mod keyspace_unlock;
 mod leases;
 mod mirrors;
@@ -31,15 +32,10 @@ use std::time::Duration;
 use az::SaturatingAs;
 use meridian_causal::ZoneId;
 use meridian_core::Error;
-use meridian_core::api::request::{
-    AlterAction, ControlRequest, KeyspaceAlter, KeyspaceChange, KeyspaceCreate,
-    Request as CoreRequest, Response as CoreResponse,
-};
-use meridian_core::catalog::conflict_policy::ConflictPolicy;
-use meridian_core::catalog::keyspace_settings::KeyspaceSettings;
+use meridian_core::api::request::{ControlRequest, Request as CoreRequest};
+use meridian_core::catalog::Catalog;
 use meridian_core::catalog::users::Permission;
-use meridian_core::catalog::{Catalog, PolicyChange};
-use meridian_core::ids::{KeyspaceId, NodeId};
+use meridian_core::ids::NodeId;
 use meridian_proto::admin::v1 as pb;
 use meridian_proto::admin::v1::admin_server::Admin;
 use prost::Message as _;
@@ -50,13 +46,10 @@ use super::size_limit::PageBudget;
 use super::{AdminService, deadline, permissions_of};
 use crate::access::{Authorized, Principal, ProtectedResource, RemoteInfo};
 use crate::api_error::ApiError;
-use crate::convert::keyspace_policy::{self, keyspace_to_wire, keyspaces_to_wire};
-use crate::convert::keyspace_settings::settings_from_wire;
-use crate::convert::request_scope::take_hash_tags_suffix;
+use crate::convert::keyspace_policy::{keyspace_to_wire, keyspaces_to_wire};
 use crate::core_client::control_call;
 use crate::limits::PAGE_BYTES_MAX;
 use crate::service::keyspace_lookup::{find_keyspace, lookup_error};
-use catalog_change::{FailedChange, Resend};
 
 /// Timeout of an admin call that does not specify one. It is long because the `Digest` RPC reads
 /// and hashes all data.
@@ -92,119 +85,6 @@ pub(super) fn authorize_operator<T>(request: &Request<T>) -> Result<AdminCtx, St
 }
 
 impl AdminService {
-    async fn create_keyspace(
-        &self,
-        mut request: pb::KeyspaceCreateRequest,
-        (authorized, timeout): AdminCtx,
-    ) -> Result<pb::Keyspace, ApiError> {
-        let has_hash_tags = take_hash_tags_suffix(&mut request.name);
-        let catalog = self.calls.cluster.catalog();
-        let mut settings =
-            settings_from_wire(&catalog, ConflictPolicy::default(), request.policy.as_ref())?;
-        // Nodes of earlier releases do not understand a request that names a conflict policy.
-        settings
-            .conflicts
-            .take_if(|conflicts| *conflicts == ConflictPolicy::default());
-
-        let policy = keyspace_policy::from_wire(&catalog, &request.mode, request.policy)?;
-        let shards = match request.shards {
-            0 => None,
-            shards => Some(shards.saturating_as::<u16>()),
-        };
-        let create = KeyspaceCreate {
-            name: request.name,
-            shards,
-            policy,
-            local_zone: self.calls.cluster.local.zone,
-        };
-        let change = KeyspaceChange::create(create)
-            .with_settings(settings)
-            .with_hash_tags(has_hash_tags);
-
-        let result = self.calls.call(control_call(change, authorized), timeout);
-        let CoreResponse::KeyspaceCreated(id) = result.await.map_err(ApiError::from_core)? else {
-            return Err(ApiError::unexpected_response());
-        };
-        self.await_keyspace(id, timeout).await
-    }
-
-    async fn alter_keyspace(
-        &self,
-        request: pb::KeyspaceAlterRequest,
-        (authorized, timeout): AdminCtx,
-    ) -> Result<pb::Keyspace, ApiError> {
-        let catalog = self.calls.cluster.catalog();
-        let policy = request.policy.clone();
-        let alter = KeyspaceAlter {
-            request: keyspace_policy::alter_from_wire(&catalog, &request)?,
-            name: request.name,
-            local_zone: self.calls.cluster.local.zone,
-        };
-        let keyspace = catalog.keyspace_named(&alter.name);
-        let current = keyspace.map(|keyspace| catalog.conflict_policy(keyspace));
-        let current = current.unwrap_or_default();
-        let settings = settings_from_wire(&catalog, current, policy.as_ref())?;
-        Box::pin(self.check_space_for_alter(&catalog, &alter, timeout)).await?;
-
-        let result = self.send_alter(&alter, settings, (authorized, timeout));
-        let CoreResponse::KeyspaceAltered {
-            keyspace,
-            successor,
-        } = result.await?
-        else {
-            return Err(ApiError::unexpected_response());
-        };
-
-        let altered = self
-            .await_keyspace(successor.unwrap_or(keyspace), timeout)
-            .await?;
-        let is_applied = |catalog: &Catalog| {
-            let named = catalog.keyspace_named(&alter.name);
-            let actual = named.map(|named| catalog.settings(named));
-            actual.is_none_or(|actual| actual.changed_by(settings) == actual)
-        };
-        let catalog = self.await_catalog(timeout, is_applied).await?;
-        let named = catalog.keyspace_named(&alter.name);
-        Ok(named.map_or(altered, |named| keyspace_to_wire(&catalog, named)))
-    }
-
-    /// Sends a change of a keyspace's settings to the control group, and retries until it gets a
-    /// result or the timeout expires.
-    ///
-    /// The operator may be altering the keyspace because of an outage that also took down that
-    /// group's leader. Retrying is safe because the request is idempotent.
-    async fn send_alter(
-        &self,
-        alter: &KeyspaceAlter,
-        settings: KeyspaceSettings,
-        ctx: AdminCtx,
-    ) -> Result<CoreResponse, ApiError> {
-        let has_changes = alter.request != AlterAction::Change(PolicyChange::default());
-        let change = if has_changes || settings.is_empty() {
-            KeyspaceChange::alter(alter.clone()).with_settings(settings)
-        } else {
-            KeyspaceChange::of_settings(&alter.name, settings)
-        };
-
-        let request = CoreRequest::from(change);
-        let result = catalog_change::send(&self.calls, &request, Resend::UntilDecided, ctx).await;
-        result.map_err(FailedChange::into_error)
-    }
-
-    /// Waits until this node's copy of the cluster metadata contains the keyspace, and returns the
-    /// keyspace. The next request to this node is then certain to find it.
-    async fn await_keyspace(
-        &self,
-        id: KeyspaceId,
-        timeout: Duration,
-    ) -> Result<pb::Keyspace, ApiError> {
-        let is_applied = |catalog: &Catalog| catalog.keyspaces.contains_key(&id);
-        let catalog = self.await_catalog(timeout, is_applied).await?;
-        let keyspace = catalog.keyspaces.get(&id);
-        let keyspace = keyspace.map(|keyspace| keyspace_to_wire(&catalog, keyspace));
-        keyspace.ok_or_else(ApiError::unexpected_response)
-    }
-
     /// Waits until a committed change has reached this node's catalog, as determined by
     /// `is_applied`, and returns that catalog.
     pub(super) async fn await_catalog(
@@ -445,7 +325,12 @@ impl Admin for AdminService {
         &self,
         request: Request<pb::KeyspaceAlterRequest>,
     ) -> Result<Response<pb::KeyspaceAlterResponse>, Status> {
-        let ctx = self.authorize_keyspace(&request, Permission::Admin, &request.get_ref().name)?;
+        // The admin of a keyspace must not lift the limits that an operator has set.
+        let ctx = if request.get_ref().settings.is_empty() {
+            self.authorize_keyspace(&request, Permission::Admin, &request.get_ref().name)?
+        } else {
+            authorize_operator(&request)?
+        };
         let keyspace = self.alter_keyspace(request.into_inner(), ctx).await;
         Ok(Response::new(pb::KeyspaceAlterResponse {
             keyspace: Some(keyspace.map_err(to_status)?),

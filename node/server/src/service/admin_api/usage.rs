@@ -4,10 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use az::SaturatingAs;
-use meridian_core::api::request::{ControlRequest, KeyspaceChange};
-use meridian_core::catalog::keyspace_settings::KeyspaceSettings;
-use meridian_core::catalog::leader_layout::LeaderChange;
+use meridian_core::api::request::ControlRequest;
 use meridian_core::catalog::quotas::QuotaChange;
+use meridian_core::catalog::setting_values::{SettingValue as _, ZoneNames};
 use meridian_core::ids::NodeId;
 use meridian_proto::admin::v1 as pb;
 use meridian_proto::admin::v1::top_request::Order;
@@ -61,49 +60,19 @@ impl AdminService {
         missing.map(|(_, record)| record.name.clone()).collect()
     }
 
-    async fn change_settings(
+    /// Serves a call that changes the one setting `name` of a keyspace.
+    async fn change_setting(
         &self,
-        name: String,
-        settings: KeyspaceSettings,
+        keyspace: String,
+        (name, text): (&str, String),
         ctx: AdminCtx,
     ) -> Result<Response<pb::LimitResponse>, Status> {
-        let request = KeyspaceChange {
-            name: name.clone(),
-            action: None,
-            settings,
-        }
-        .into();
-        let sent = catalog_change::send(&self.calls, &request, Resend::UntilDecided, ctx).await;
-        sent.map_err(|failed| to_status(failed.into_error()))?;
-
-        let applied = self.await_catalog(ctx.1, |catalog| {
-            let current = catalog
-                .keyspace_named(&name)
-                .map(|found| catalog.settings(found));
-            current.is_some_and(|current| current.changed_by(settings) == current)
-        });
-        applied.await.map_err(to_status)?;
-        Ok(Response::new(pb::LimitResponse {}))
-    }
-
-    async fn set_quota(
-        &self,
-        change: QuotaChange,
-        ctx: AdminCtx,
-    ) -> Result<Response<pb::LimitResponse>, Status> {
-        let request = ControlRequest::SetQuota(change.clone()).into();
-        let sent = catalog_change::send(&self.calls, &request, Resend::UntilDecided, ctx).await;
-        sent.map_err(|failed| to_status(failed.into_error()))?;
-
-        let applied = self.await_catalog(ctx.1, |catalog| match &change {
-            QuotaChange::KeyspaceSize { name, max_bytes } => catalog
-                .keyspace_named(name)
-                .is_some_and(|found| catalog.max_bytes(found) == *max_bytes),
-            QuotaChange::UserRate { name, per_second } => {
-                catalog.user_rates.get(name) == per_second.as_ref()
-            }
-        });
-        applied.await.map_err(to_status)?;
+        let request = pb::KeyspaceAlterRequest {
+            name: keyspace,
+            settings: [(name.to_owned(), text)].into(),
+            ..pb::KeyspaceAlterRequest::default()
+        };
+        self.alter_keyspace(request, ctx).await.map_err(to_status)?;
         Ok(Response::new(pb::LimitResponse {}))
     }
 }
@@ -228,60 +197,32 @@ impl Usage for AdminService {
         &self,
         request: Request<pb::MaxSizeRequest>,
     ) -> Result<Response<pb::LimitResponse>, Status> {
-        let ctx = authorize_operator(&request)?;
-        let pb::MaxSizeRequest {
-            keyspace: name,
-            max_bytes,
-        } = request.into_inner();
-        let max_bytes = (max_bytes > 0).then_some(max_bytes);
-        self.set_quota(QuotaChange::KeyspaceSize { name, max_bytes }, ctx)
-            .await
+        let (ctx, request) = (authorize_operator(&request)?, request.into_inner());
+        self.change_setting(
+            request.keyspace,
+            ("max-size", request.max_bytes.to_string()),
+            ctx,
+        )
+        .await
     }
 
     async fn set_leaders(
         &self,
         request: Request<pb::LeadersRequest>,
     ) -> Result<Response<pb::LimitResponse>, Status> {
-        let ctx = authorize_operator(&request)?;
-        let pb::LeadersRequest {
-            keyspace: name,
-            layout,
-        } = request.into_inner();
-        let layout = crate::convert::leader_layout::from_wire(&layout).map_err(to_status)?;
-
-        let change = LeaderChange::Pin {
-            name: name.clone(),
-            layout,
-        };
-        let request = ControlRequest::Leaders(change).into();
-        let sent = catalog_change::send(&self.calls, &request, Resend::UntilDecided, ctx).await;
-        sent.map_err(|failed| to_status(failed.into_error()))?;
-
-        let applied = self.await_catalog(ctx.1, |catalog| {
-            let found = catalog.keyspace_named(&name);
-            found.is_some_and(|found| catalog.lineages.get(found.lineage).pinned_leaders == layout)
-        });
-        applied.await.map_err(to_status)?;
-        Ok(Response::new(pb::LimitResponse {}))
+        let (ctx, request) = (authorize_operator(&request)?, request.into_inner());
+        self.change_setting(request.keyspace, ("leaders", request.layout), ctx)
+            .await
     }
 
     async fn set_history(
         &self,
         request: Request<pb::HistoryRequest>,
     ) -> Result<Response<pb::LimitResponse>, Status> {
-        let ctx = authorize_operator(&request)?;
-        let pb::HistoryRequest {
-            keyspace: name,
-            history_ms,
-        } = request.into_inner();
-
-        let history_ms = Some(history_ms);
-        self.change_settings(
-            name,
-            KeyspaceSettings {
-                history_ms,
-                ..KeyspaceSettings::default()
-            },
+        let (ctx, request) = (authorize_operator(&request)?, request.into_inner());
+        self.change_setting(
+            request.keyspace,
+            ("history", request.history_ms.to_string()),
             ctx,
         )
         .await
@@ -291,19 +232,10 @@ impl Usage for AdminService {
         &self,
         request: Request<pb::StrictZonesRequest>,
     ) -> Result<Response<pb::LimitResponse>, Status> {
-        let ctx = authorize_operator(&request)?;
-        let pb::StrictZonesRequest {
-            keyspace,
-            is_strict,
-        } = request.into_inner();
-
-        let strict_zones = Some(is_strict);
-        self.change_settings(
-            keyspace,
-            KeyspaceSettings {
-                strict_zones,
-                ..KeyspaceSettings::default()
-            },
+        let (ctx, request) = (authorize_operator(&request)?, request.into_inner());
+        self.change_setting(
+            request.keyspace,
+            ("strict-zones", request.is_strict.print(&ZoneNames::new())),
             ctx,
         )
         .await
@@ -336,8 +268,20 @@ impl Usage for AdminService {
             per_second,
         } = request.into_inner();
         let per_second = (per_second > 0).then_some(per_second);
-        self.set_quota(QuotaChange::UserRate { name, per_second }, ctx)
-            .await
+
+        let change = QuotaChange::UserRate {
+            name: name.clone(),
+            per_second,
+        };
+        let request = ControlRequest::SetQuota(change).into();
+        let sent = catalog_change::send(&self.calls, &request, Resend::UntilDecided, ctx).await;
+        sent.map_err(|failed| to_status(failed.into_error()))?;
+
+        let applied = self.await_catalog(ctx.1, |catalog| {
+            catalog.user_rates.get(&name) == per_second.as_ref()
+        });
+        applied.await.map_err(to_status)?;
+        Ok(Response::new(pb::LimitResponse {}))
     }
 
     async fn rate_limits(

@@ -188,6 +188,7 @@ impl Kv for KvService {
             served_by: Some(self.calls.cluster.local.served_by()),
             stamp_ms: self.calls.cluster.clock.stamp_ms(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
+            keyspace_settings: crate::convert::keyspace_settings::names(),
         }))
     }
 
