@@ -44,8 +44,16 @@ impl UnaryAttempt {
 pub(crate) struct NodeChoice<'a> {
     pub(crate) name: &'a str,
     pub(crate) rotation: usize,
-    /// The keyspace whose mode decides whether other zones may be used. If `None`, they are not.
-    pub(crate) keyspace: Option<&'a str>,
+    pub(crate) target: CallTarget<'a>,
+}
+
+/// The keyspace of a call, and which of its zones may serve it.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum CallTarget<'a> {
+    /// Only the nearest zone that stores the keyspace.
+    NearestZone(&'a str),
+    /// Also its other zones, if its mode allows that.
+    AnyZone(&'a str),
 }
 
 /// Makes a unary gRPC call once, without retries, to the node that `choice` selects.
@@ -59,10 +67,9 @@ where
     F: Future<Output = Result<Response<T>, Status>>,
 {
     let routes = inner.routes();
-    let keyspace = choice.keyspace.unwrap_or_default();
-    let scope = match choice.keyspace {
-        Some(_) => inner.sync_scope(),
-        None => RoutingScope::Local,
+    let (keyspace, scope) = match choice.target {
+        CallTarget::NearestZone(keyspace) => (keyspace, RoutingScope::Local),
+        CallTarget::AnyZone(keyspace) => (keyspace, inner.sync_scope()),
     };
     inner.check_route(&routes, keyspace)?;
     let mut candidates = routes.candidates(keyspace, None, &scope, choice.rotation);
@@ -116,11 +123,11 @@ where
 }
 
 /// Retries a unary gRPC call until it succeeds, fails with an error that must not be retried, or
-/// reaches the deadline. It waits for the user's rate limit. `name` and `keyspace` are those of the first [`NodeChoice`].
+/// reaches the deadline. It waits for the user's rate limit. `name` and `target` are those of the first [`NodeChoice`].
 pub(crate) async fn call_with_retries<T, F>(
     inner: &Arc<SharedClientState>,
     mut name: &str,
-    keyspace: Option<&str>,
+    target: CallTarget<'_>,
     call: impl Fn(UnaryAttempt) -> F,
 ) -> Result<T, Error>
 where
@@ -137,7 +144,7 @@ where
             NodeChoice {
                 name,
                 rotation,
-                keyspace,
+                target,
             },
             attempt_timeout(remaining()),
             &call,

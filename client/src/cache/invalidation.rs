@@ -13,7 +13,7 @@ use crate::client::Client;
 use crate::error::Error;
 use crate::options::millis;
 use crate::retry::{attempt_timeout, backoff};
-use crate::unary_calls::{self, NodeChoice, UnaryAttempt};
+use crate::unary_calls::{self, CallTarget, NodeChoice, UnaryAttempt};
 
 /// Divides the cache's staleness bound, `max_age`, to give the time that a long poll for changed
 /// keys may wait at the node. The rest of `max_age` is left for the round trip.
@@ -52,7 +52,7 @@ pub(super) async fn poll_invalidations(
         let choice = NodeChoice {
             name: "",
             rotation,
-            keyspace: None,
+            target: CallTarget::NearestZone(client.keyspace_name()),
         };
         match unary_calls::call_once(inner, choice, timeout, call).await {
             Ok(response) => {

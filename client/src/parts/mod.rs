@@ -22,7 +22,7 @@ use crate::client::Client;
 use crate::error::Error;
 use crate::keyspace::Keyspace;
 use crate::transaction::{KeyRange, close_view};
-use crate::unary_calls::{self, UnaryAttempt};
+use crate::unary_calls::{self, CallTarget, UnaryAttempt};
 
 pub use descriptor::{Moment, Part};
 pub use part_reader::{PartRows, RowPage};
@@ -139,5 +139,11 @@ async fn open_parts(client: &Client, any_time: bool) -> Result<wire::PartsOpenRe
             .parts_open(request)
             .await
     };
-    unary_calls::call_with_retries(client.inner(), "", None, call).await
+    unary_calls::call_with_retries(
+        client.inner(),
+        "",
+        CallTarget::NearestZone(client.keyspace_name()),
+        call,
+    )
+    .await
 }

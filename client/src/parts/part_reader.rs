@@ -14,7 +14,7 @@ use crate::client::Client;
 use crate::error::Error;
 use crate::rate_limit_wait::RATE_LIMIT_WAIT_MAX;
 use crate::reason;
-use crate::unary_calls::{self, UnaryAttempt};
+use crate::unary_calls::{self, CallTarget, UnaryAttempt};
 
 /// Maximum number of prefetched pages. A page is at most 3 MiB.
 const PAGES_AHEAD: usize = 8;
@@ -177,7 +177,14 @@ async fn fetch_page(
     };
     let started_at = Instant::now();
     loop {
-        match unary_calls::call_with_retries(client.inner(), &part.node, None, call).await {
+        match unary_calls::call_with_retries(
+            client.inner(),
+            &part.node,
+            CallTarget::NearestZone(client.keyspace_name()),
+            call,
+        )
+        .await
+        {
             // Retry without a delay, because the node has already made the request wait.
             Err(error)
                 if error.reason() == reason::RATE_LIMITED
@@ -204,7 +211,12 @@ pub(super) async fn keep_snapshot_alive(client: Client, part_request: wire::Part
     };
     loop {
         let interval = tokio::time::sleep(RENEWAL_INTERVAL);
-        let renewal = unary_calls::call_with_retries(client.inner(), "", None, call);
+        let renewal = unary_calls::call_with_retries(
+            client.inner(),
+            "",
+            CallTarget::NearestZone(client.keyspace_name()),
+            call,
+        );
         if let Ok(Err(error)) = tokio::time::timeout(RENEWAL_INTERVAL, renewal).await {
             tracing::debug!(%error, "failed to extend the lifetime of the snapshot that a parallel read uses; will retry");
         }

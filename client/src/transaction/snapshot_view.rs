@@ -20,7 +20,7 @@ use crate::key_operations::copy_bytes;
 use crate::options::{ScanQuery, millis};
 use crate::results::Versions;
 use crate::scan::Scan;
-use crate::unary_calls::{self, NodeChoice, UnaryAttempt};
+use crate::unary_calls::{self, CallTarget, NodeChoice, UnaryAttempt};
 
 /// A consistent, read-only snapshot of a keyspace. It takes no locks, and is closed when
 /// dropped. Opening it briefly delays the responses to other requests in the keyspace.
@@ -131,7 +131,7 @@ async fn open(
         let request = crate::link::with_forwarding(request, inner.forward);
         KvClient::new(attempt.channel).view_open(request).await
     };
-    unary_calls::call_with_retries(inner, "", Some(keyspace), call).await
+    unary_calls::call_with_retries(inner, "", CallTarget::AnyZone(keyspace), call).await
 }
 
 /// Sends one request to close the read-only snapshot whose token is `view`. It is not retried,
@@ -145,7 +145,7 @@ pub(crate) async fn close(client: &Client, view: Bytes) -> Result<(), Error> {
     let choice = NodeChoice {
         name: "",
         rotation: inner.next_rotation(),
-        keyspace: Some(client.keyspace_name()),
+        target: CallTarget::AnyZone(client.keyspace_name()),
     };
     unary_calls::call_once(inner, choice, inner.timeout, call)
         .await

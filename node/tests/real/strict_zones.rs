@@ -1,8 +1,9 @@
 //! Tests of keyspaces that only some zones store: the client's routing, and what reaches the other zones.
 
 use std::path::Path;
+use std::time::Duration;
 
-use meridian_client::{Client, ClientBuilder, LeaseOptions, reason};
+use meridian_client::{Client, ClientBuilder, KeyspaceOptions, LeaseOptions, PartsQuery, reason};
 use meridian_proto::admin::v1 as pb;
 use prost::Message;
 
@@ -147,4 +148,47 @@ async fn strict_zones_keep_a_marker_out_of_the_reports_disk_and_log_of_another_z
     assert!(stores_marker(&cluster.nodes[1].data) && !stores_marker(&cluster.nodes[0].data));
     cluster.kill(0);
     assert!(!cluster.log_until_exit(0).contains(MARKER));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn caches_and_parallel_reads_use_the_zones_of_their_keyspace() {
+    let (_cluster, client) = start().await;
+    let eu = client.open("eu");
+    eu.put("key", "1").await.unwrap();
+
+    let cache = eu.cached(1 << 20, Duration::from_secs(1)).await.unwrap();
+    cache.get("key").await.unwrap();
+    assert!(cache.failure().is_none());
+
+    let (parts, mut pages) = (eu.parts(&PartsQuery::default()).await.unwrap(), 0);
+    for part in parts.all() {
+        let mut rows = client.read_part(part);
+        while rows.next_page().await.unwrap().is_some() {
+            pages += 1;
+        }
+    }
+    assert!(pages > 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn connected_client_loses_a_proxy_in_another_zone_when_the_keyspace_becomes_strict() {
+    let (cluster, client) = start().await;
+    let through = async |node: usize| {
+        let builder = Client::builder().endpoints([format!("{}:7400", cluster.nodes[node].ip)]);
+        let builder = builder.zone("b").via_endpoint().timeout(TIMEOUT);
+        builder.connect().await.unwrap().open("eu")
+    };
+    let (excluded, included) = (through(0).await, through(2).await);
+    excluded.put("key", "1").await.unwrap();
+
+    let strict = KeyspaceOptions::default().setting("strict-zones", "on");
+    client.admin().alter_keyspace("eu", strict).await.unwrap();
+
+    for error in [
+        excluded.put("key", "2").await.unwrap_err(),
+        excluded.get("key").await.unwrap_err(),
+    ] {
+        assert!(error.to_string().contains("strict zones"), "{error}");
+    }
+    included.put("key", "3").await.unwrap();
 }

@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use super::denials::DenialRecorder;
 use super::principal::UserDirectory;
+use super::proxy_route::ProxyRoute;
 use crate::api_error::ApiError;
 
 /// Proof that the caller has the permissions that a request needs.
@@ -108,6 +109,8 @@ pub struct Permissions {
     /// the state of the node itself.
     pub(super) provisional: Option<Box<Permissions>>,
     pub(super) denials: Option<Arc<DenialRecorder>>,
+    /// Set if another node has proxied the caller's request.
+    pub(super) route: Option<ProxyRoute>,
 }
 
 impl Permissions {
@@ -263,6 +266,11 @@ impl Permissions {
         resource: ProtectedResource<'_>,
     ) -> Result<Authorized, ApiError> {
         if self.find_grant(permission, resource).is_some() {
+            // Administration moves no keys.
+            let accessed = resource
+                .keyspace()
+                .filter(|_| permission != Permission::Admin);
+            accessed.map_or(Ok(()), |keyspace| self.check_route(keyspace))?;
             return Ok(Authorized(()));
         }
         if self.denial_reason.is_some() || self.roles.is_empty() {
@@ -288,6 +296,14 @@ impl Permissions {
             );
         }
         Err(self.deny(Some(permission), keyspace, message))
+    }
+
+    /// Fails if the keys and values of `keyspace` would pass through a zone that it excludes. [`Self::authorize`]
+    /// includes this check, except for administration.
+    pub(crate) fn check_route(&self, keyspace: &Keyspace) -> Result<(), ApiError> {
+        self.route
+            .as_ref()
+            .map_or(Ok(()), |route| route.check(keyspace))
     }
 
     /// Returns whether the caller may administer the entire cluster, including its users and roles.

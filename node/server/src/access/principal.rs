@@ -12,6 +12,7 @@ use tokio::sync::watch;
 use super::authorize::{Permissions, RolePermissions};
 use super::caller::Caller;
 use super::denials::DenialRecorder;
+use super::proxy_route::ProxyRoute;
 use crate::cluster::access_rules::{AccessRules, ClusterPolicy};
 
 /// This node's copy of the users and roles, and the policy for callers that are not registered
@@ -34,6 +35,7 @@ pub struct Principal(Arc<PrincipalState>);
 struct PrincipalState {
     caller: Caller,
     directory: UserDirectory,
+    route: Option<ProxyRoute>,
     cached: Mutex<Option<(RulesVersion, Arc<Permissions>)>>,
 }
 
@@ -51,6 +53,17 @@ impl Principal {
         Self(Arc::new(PrincipalState {
             caller,
             directory: directory.clone(),
+            route: None,
+            cached: Mutex::default(),
+        }))
+    }
+
+    /// Returns this principal as the caller of a request that has come by `route`.
+    pub(crate) fn with_route(&self, route: ProxyRoute) -> Self {
+        Self(Arc::new(PrincipalState {
+            caller: self.0.caller.clone(),
+            directory: self.0.directory.clone(),
+            route: Some(route),
             cached: Mutex::default(),
         }))
     }
@@ -66,6 +79,7 @@ impl Principal {
         let PrincipalState {
             caller,
             directory,
+            route,
             cached,
         } = &*self.0;
         let rules = directory.rules.borrow().clone();
@@ -77,7 +91,10 @@ impl Principal {
         {
             return Arc::clone(permissions);
         }
-        let permissions = Arc::new(directory.permissions_under(caller, &rules.users, rules.policy));
+        let permissions = Arc::new(Permissions {
+            route: route.clone(),
+            ..directory.permissions_under(caller, &rules.users, rules.policy)
+        });
         *cached = Some((version, Arc::clone(&permissions)));
         permissions
     }

@@ -19,6 +19,8 @@ pub(crate) struct ProxiedCaller {
     address: SocketAddr,
     is_plain_text: bool,
     credential: Option<Credential>,
+    /// The zone of the proxy. The previous release omits it.
+    pub(crate) zone: Option<meridian_causal::ZoneId>,
 }
 
 #[derive(Debug, Deserialize, Serialize)]
@@ -52,6 +54,7 @@ impl ProxiedCaller {
             address: remote.address,
             is_plain_text,
             credential,
+            zone: None,
         }
     }
 

@@ -6,6 +6,7 @@
 //! Invariants:
 //! * A call runs only on the node and in the cluster that it names, and takes at most one hop.
 //! * An identity in the metadata is believed only on the peer port.
+//! * The target learns the proxy's zone, and serves no keyspace whose strict zones exclude it.
 
 use std::error::Error;
 use std::sync::Arc;
@@ -13,6 +14,7 @@ use std::sync::Arc;
 use futures::{FutureExt as _, StreamExt as _, stream};
 use http::{HeaderMap, Request, Response, Uri};
 use http_body_util::{BodyExt as _, StreamBody};
+use meridian_causal::ZoneId;
 use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_proto::proxy::{
     CLUSTER_ID_KEY, DELIVERED_KEY, METHOD_KEY, NODE_KEY, PATH, REFUSED_KEY,
@@ -24,7 +26,9 @@ use tonic::{ConnectError, Status};
 use tower::ServiceExt as _;
 
 use super::evictable::{eviction_status, until_evicted};
-use crate::access::{AccessLayer, InProcessChannel, Principal, ProxiedCaller, RemoteInfo};
+use crate::access::{
+    AccessLayer, InProcessChannel, Principal, ProxiedCaller, ProxyRoute, RemoteInfo,
+};
 use crate::connections::tls::NodeTls;
 use crate::connections::wait_for_shutdown;
 use crate::core_client::CoreClient;
@@ -102,7 +106,9 @@ impl CallProxy {
             return Err("the node behind the endpoint has reached its connection limit".to_owned());
         }
 
-        ProxiedCaller::of(&principal, &remote).write_to(request.headers_mut())?;
+        let mut caller = ProxiedCaller::of(&principal, &remote);
+        caller.zone = Some(self.calls.cluster.local.zone);
+        caller.write_to(request.headers_mut())?;
         let response = self.send_to_peer(request).await?;
         Ok(response.map(|body| self.pass_on(body, &remote)))
     }
@@ -118,6 +124,11 @@ impl CallProxy {
         }
 
         let caller = ProxiedCaller::read_from(request.headers())?;
+        let route = ProxyRoute {
+            // No keyspace lists this zone, so a proxy that names none is excluded by all strict ones.
+            zone: caller.zone.unwrap_or(ZoneId::GLOBAL),
+            catalogs: cluster.watch_catalog(),
+        };
         let (principal, mut remote) = caller.resolve(
             remote,
             &self.access.directory,
@@ -126,7 +137,11 @@ impl CallProxy {
 
         let eviction = CancellationToken::new();
         remote.eviction = eviction.clone();
-        let served = eviction.run_until_cancelled(self.serve_here(request, principal, remote));
+        let served = eviction.run_until_cancelled(self.serve_here(
+            request,
+            principal.with_route(route),
+            remote,
+        ));
         let response = served
             .await
             .unwrap_or_else(|| Ok(eviction_status().into_http()))?;

@@ -66,6 +66,7 @@ impl Viewer {
             return;
         };
         let keyspace = self.catalog.keyspace_named(keyspace);
+        let keyspace = keyspace.filter(|keyspace| self.permissions.check_route(keyspace).is_ok());
         let grant = keyspace.and_then(|keyspace| {
             self.permissions.find_grant(
                 Permission::Read,

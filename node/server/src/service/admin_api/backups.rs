@@ -263,6 +263,17 @@ impl AdminService {
         })
     }
 
+    /// Authorizes a request that carries keys for the hidden keyspace with the id `keyspace`.
+    fn authorize_load<T>(&self, request: &Request<T>, keyspace: u64) -> Result<AdminCtx, Status> {
+        let (ctx, catalog) = (authorize_operator(request)?, self.calls.cluster.catalog());
+        if let Some(keyspace) = catalog.keyspaces.get(&KeyspaceId(keyspace.saturating_as())) {
+            crate::service::permissions_of(request)
+                .check_route(keyspace)
+                .map_err(to_status)?;
+        }
+        Ok(ctx)
+    }
+
     async fn write_restored(
         &self,
         request: pb::RestoreWriteRequest,
@@ -427,7 +438,7 @@ impl Backups for AdminService {
         &self,
         request: Request<pb::RestoreWriteRequest>,
     ) -> Result<Response<pb::RestoreWriteResponse>, Status> {
-        let ctx = authorize_operator(&request)?;
+        let ctx = self.authorize_load(&request, request.get_ref().keyspace)?;
         let received = self.write_restored(request.into_inner(), ctx).await;
         to_response(received.map(|received| pb::RestoreWriteResponse {
             received: received.through,
@@ -439,7 +450,7 @@ impl Backups for AdminService {
         &self,
         request: Request<pb::RestoreLoadRequest>,
     ) -> Result<Response<pb::RestoreLoadResponse>, Status> {
-        let ctx = authorize_operator(&request)?;
+        let ctx = self.authorize_load(&request, request.get_ref().keyspace)?;
         to_response(self.load_restored(request.into_inner(), ctx).await)
     }
 

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use az::SaturatingAs;
 use meridian_core::api::request::ShardRequest;
 use meridian_core::api::transaction_log::LogQuery;
+use meridian_core::catalog::users::Permission;
 use meridian_core::transactions::torn_search::{Omission, TornReport, TornSearch, TornTransaction};
 use meridian_proto::admin::v1 as pb;
 use meridian_proto::admin::v1::transactions_server::Transactions;
@@ -141,7 +142,10 @@ impl Transactions for AdminService {
         &self,
         request: Request<pb::TornRequest>,
     ) -> Result<Response<pb::TornResponse>, Status> {
-        let ctx = authorize_operator(&request)?;
+        authorize_operator(&request)?;
+        // The report names keys.
+        let ctx =
+            self.authorize_keyspace(&request, Permission::Read, &request.get_ref().keyspace)?;
         let report = self.search_torn(&request.get_ref().keyspace, ctx).await;
         let report = report.map_err(|error| error.to_status())?;
         Ok(Response::new(report_to_wire(report)))

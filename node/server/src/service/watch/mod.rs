@@ -90,6 +90,7 @@ impl KvService {
         let (sender, receiver) = queue::bounded(WATCH_MESSAGES_MAX, WATCH_TIMEOUT, account);
         let task = WatchTask {
             service: self.clone(),
+            principal: principal.clone(),
             catalog: Arc::clone(&catalog),
             groups,
             source,

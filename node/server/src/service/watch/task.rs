@@ -25,7 +25,7 @@ use super::change_source::ChangeSource;
 use super::queue::EventSender;
 use super::stalled_node::check_idle_watch;
 use super::watched_shards;
-use crate::access::Permissions;
+use crate::access::{Permissions, Principal};
 use crate::api_error::ApiError;
 use crate::convert::feed_revisions;
 use crate::convert::maps::require_whole;
@@ -56,6 +56,7 @@ const CHECK_LIMITS: WatchPageLimits = WatchPageLimits {
 /// The state of one watch.
 pub(super) struct WatchTask {
     pub(super) service: KvService,
+    pub(super) principal: Principal,
     pub(super) catalog: Arc<Catalog>,
     pub(super) groups: BTreeMap<ShardId, GroupId>,
     pub(super) source: ChangeSource,
@@ -197,7 +198,9 @@ impl WatchTask {
             self.pending_since_ms.clear();
         }
 
-        self.scope()?;
+        self.principal
+            .permissions()
+            .check_route(self.scope()?.keyspace)?;
         let shards = self.position.cursors.keys().copied().collect();
         self.groups = self
             .service
