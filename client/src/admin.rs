@@ -28,7 +28,7 @@ use tonic_health::pb::health_client::HealthClient;
 use crate::client::{Client, LinkPool, SharedClientState};
 use crate::encoded_restore::{self, EncodedRequestCodec, EncodedVersion};
 use crate::endpoints::Endpoints;
-use crate::error::{Effect, Error, ErrorKind};
+use crate::error::{Effect, Error};
 use crate::link;
 use crate::node_address::{NodeAddress, TransportSettings};
 use crate::password_auth::AuthenticatedChannel;
@@ -377,13 +377,7 @@ impl NodeAdmin {
     }
 
     async fn check_liveness(&self) -> Result<bool, Error> {
-        match self.check_health(LIVENESS_SERVICE).await {
-            Ok(health) => Ok(health == Health::Serving),
-            // Older releases have no liveness service. The response itself proves that the node is
-            // alive.
-            Err(error) if error.kind() == ErrorKind::NotFound => Ok(true),
-            Err(error) => Err(error),
-        }
+        Ok(self.check_health(LIVENESS_SERVICE).await? == Health::Serving)
     }
 
     async fn check_health(&self, service: &str) -> Result<Health, Error> {

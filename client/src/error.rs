@@ -310,12 +310,6 @@ impl Error {
         self
     }
 
-    /// Records that the operation took effect, so that it must not be retried.
-    pub(crate) fn into_applied(mut self) -> Self {
-        self.0.effect = Effect::Applied;
-        self.into_permanent()
-    }
-
     /// Records that the error ended an operation of several steps, after an earlier step had changed
     /// the cluster. `done` describes that change. The error then no longer reports no effect.
     pub fn after_change(mut self, done: &str) -> Self {

@@ -150,21 +150,13 @@ impl Client {
     }
 
     /// Stores a value that expires at `expires_at_ms`, in milliseconds since the Unix epoch.
-    ///
-    /// `options.ttl` must be set too, because nodes of earlier releases ignore the expiry time and
-    /// use the TTL.
+    /// It overrides `options.ttl`.
     pub async fn put_until(
         &self,
         (key, value): (Bytes, Bytes),
         expires_at_ms: u64,
         options: &WriteOptions,
     ) -> Result<Written, Error> {
-        if options.ttl.is_none() {
-            return Err(Error::invalid(
-                "`put_until` requires the write option `ttl`: set it as a fallback for nodes that run an older release, which ignore \
-                 `expires_at_ms`",
-            ));
-        }
         let tokens = self.request_tokens(&options.session);
         let put = wire::Put {
             expires_at_ms,

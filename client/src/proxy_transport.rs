@@ -11,7 +11,7 @@ use tonic::body::Body;
 use tonic::codegen::Service;
 use tonic::codegen::http::{Request, Response, Uri};
 use tonic::transport::Channel;
-use tonic::{Code, ConnectError, Status};
+use tonic::{ConnectError, Status};
 
 /// The node for which the calls on a connection are meant.
 #[derive(Clone, Debug)]
@@ -78,11 +78,7 @@ fn refusal(response: &Response<Body>) -> Option<String> {
     let headers = response.headers();
     let status =
         Status::from_header_map(headers).filter(|_| !headers.contains_key(DELIVERED_KEY))?;
-    if status.code() == Code::Unimplemented {
-        return Some(
-            "the node behind the endpoint runs a release that cannot proxy calls".to_owned(),
-        );
-    }
+
     headers
         .contains_key(REFUSED_KEY)
         .then(|| status.message().to_owned())

@@ -8,8 +8,8 @@ use std::fmt;
 
 use meridian_proto::admin::v1::admin_client::AdminClient;
 use meridian_proto::admin::v1::{TopologyRequest, TopologyResponse};
+use meridian_proto::kv::v1::HelloRequest;
 use meridian_proto::kv::v1::kv_client::KvClient;
-use meridian_proto::kv::v1::{HelloRequest, HelloResponse};
 use tonic::{Code, Status};
 
 use crate::MESSAGE_SIZE_BYTES_MAX;
@@ -97,7 +97,7 @@ pub(crate) async fn handshake(
     let hello = match KvClient::new(channel.clone()).hello(HelloRequest {}).await {
         Ok(hello) => hello.into_inner(),
         Err(status) if is_denied(&status) => return Ok(HandshakeResult::Denied),
-        Err(status) if status.code() == Code::Unimplemented => HelloResponse::default(),
+
         Err(status) => return Err(status),
     };
     let identity = ServerIdentity {
@@ -108,15 +108,13 @@ pub(crate) async fn handshake(
     if !identity.cluster_id.is_empty() {
         return Ok(HandshakeResult::Complete(identity));
     }
-    // Earlier releases report the cluster id only in the topology, which is much larger.
+    // A node that has not joined has no cluster id. The call for the topology fails with its reason.
     let mut admin = AdminClient::new(channel).max_decoding_message_size(MESSAGE_SIZE_BYTES_MAX);
     match admin.topology(TopologyRequest {}).await {
         Ok(topology) => Ok(HandshakeResult::Complete(ServerIdentity::from_topology(
             topology.get_ref(),
         ))),
-        Err(status) if status.code() == Code::Unimplemented => {
-            Ok(HandshakeResult::Complete(identity))
-        }
+
         Err(status) if Error::from_status(&status).reason() == reason::NOT_ADMITTED => {
             Ok(HandshakeResult::NotAdmitted(identity, status))
         }

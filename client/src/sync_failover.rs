@@ -43,9 +43,8 @@ impl SyncFailover {
             return error;
         }
         Error::unreachable(format!(
-            "the client's zone is unavailable, and zone {} cannot serve the request instead: the keyspace is no longer sync, \
-             or node {} runs an earlier release",
-            node.zone, node.name
+            "the client's zone is unavailable, and zone {} cannot serve the request instead: the keyspace is no longer sync",
+            node.zone
         ))
     }
 }

@@ -20,7 +20,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use az::SaturatingAs;
 use meridian_causal::ZoneId;
-use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_core::catalog::zone_copies::FallbackSource;
 use meridian_core::catalog::{
     Catalog, Keyspace, KeyspaceReplacement, Mode, OnZoneLoss, Policy, PromotionPoint,
@@ -114,9 +113,6 @@ pub struct KeyspaceLineage {
     /// For each keyspace created by promoting a mirror, the time since which it is known to have
     /// all writes of the keyspace that it replaced.
     caught_up_ns: BTreeMap<KeyspaceId, u64>,
-    /// The keyspace that had the name `default` when the cluster reached the feature level
-    /// `HANDOVER`, from which a replacement keyspace inherits leases and transaction op ids.
-    serving_at_upgrade: Option<KeyspaceId>,
 }
 
 impl Default for KeyspaceLineage {
@@ -148,7 +144,6 @@ impl KeyspaceLineage {
             deposed: BTreeMap::new(),
             finalized_ns: BTreeMap::new(),
             caught_up_ns: BTreeMap::new(),
-            serving_at_upgrade: None,
         }
     }
 
@@ -175,8 +170,7 @@ impl KeyspaceLineage {
                     || self.has_allowed_degrading(keyspace.id),
                 policy,
                 shards: Some(keyspace.shards),
-                tracks_fills: self.tracks_fills(keyspace.id)
-                    || (!is_opened && catalog.level >= FeatureLevel::RETAINED_COPIES),
+                tracks_fills: self.tracks_fills(keyspace.id) || !is_opened,
                 is_opened,
             };
             self.keyspaces.insert(keyspace.id, info);
@@ -185,9 +179,7 @@ impl KeyspaceLineage {
                 self.observe_alter(keyspace.alter.as_ref());
             }
         }
-        if catalog.level >= FeatureLevel::HANDOVER {
-            self.serving_at_upgrade.get_or_insert(self.serving);
-        }
+
         let promoted = self.promotions.get(&self.serving);
         promoted.filter(|_| self.serving != was_serving).cloned()
     }
@@ -314,17 +306,6 @@ impl KeyspaceLineage {
     /// Returns the first keyspace that was created from a mirror.
     pub fn first_promoted(&self) -> Option<KeyspaceId> {
         self.promotions().map(|promotion| promotion.keyspace).next()
-    }
-
-    /// Returns the oldest keyspace whose leases and transaction op ids `keyspace` has inherited
-    /// through changes of the replication policy.
-    ///
-    /// This is the original keyspace, unless the name moved to a new keyspace during a rolling
-    /// upgrade. The previous release cannot hand this state over, so the handover is disabled until
-    /// the feature level is raised.
-    pub fn handover_origin(&self, keyspace: KeyspaceId) -> KeyspaceId {
-        self.serving_at_upgrade
-            .map_or(keyspace, |first| first.min(keyspace))
     }
 
     /// Returns the era of `keyspace`: the number of mirror promotions up to and including its

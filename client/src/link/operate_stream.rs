@@ -16,7 +16,6 @@ use bytes::Bytes;
 use futures::Stream;
 use meridian_proto::kv::v1 as wire;
 use meridian_proto::kv::v1::kv_client::KvClient;
-use meridian_proto::trace::ACCEPTS_TRACEPARENT_KEY;
 use prost::Message as _;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::timeout_at;
@@ -111,8 +110,6 @@ pub(super) struct OperateStream {
     slots: Arc<Semaphore>,
     shared: Arc<SharedStreamState>,
     served_by: Arc<wire::ServedBy>,
-    /// False for a node of an earlier release.
-    accepts_traceparent: bool,
 }
 
 impl OperateStream {
@@ -135,7 +132,7 @@ impl OperateStream {
         };
         let mut client = KvClient::new(channel).max_decoding_message_size(MESSAGE_SIZE_BYTES_MAX);
         let response = client.operate(request_with_size_limit(outbound)).await?;
-        let accepts_traceparent = response.metadata().contains_key(ACCEPTS_TRACEPARENT_KEY);
+
         let mut inbound = response.into_inner();
         let first = inbound.message().await?;
         let first = first.ok_or_else(|| {
@@ -148,7 +145,6 @@ impl OperateStream {
             slots: Arc::new(Semaphore::new(SLOTS_MAX.saturating_as::<usize>())),
             shared,
             served_by: Arc::new(first.served_by.unwrap_or_default()),
-            accepts_traceparent,
         }))
     }
 
@@ -175,9 +171,7 @@ impl OperateStream {
         let slots = self.acquire_slots(&operation, until).await?;
         let (reply, receiver) = oneshot::channel();
         let queued = QueuedOperation {
-            keyspace: traced_keyspace(keyspace)
-                .filter(|_| self.accepts_traceparent)
-                .unwrap_or_else(|| Arc::clone(keyspace)),
+            keyspace: traced_keyspace(keyspace).unwrap_or_else(|| Arc::clone(keyspace)),
             operation,
             waiter: ResponseWaiter {
                 reply,

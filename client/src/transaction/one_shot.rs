@@ -14,10 +14,9 @@ use super::options::TxnOptions;
 use super::outcome::TransactionOutcome;
 use super::ttl_change::TtlChange;
 use crate::client::{Client, wrong_result_type};
-use crate::error::{Error, ErrorKind};
+use crate::error::Error;
 use crate::key_operations::copy_bytes;
 use crate::options::{Intent, WriteLevel};
-use crate::reason;
 use crate::tokens_and_op_ids::{Context, OpId};
 
 /// A condition on one key in a [`Transaction`].
@@ -348,21 +347,9 @@ impl Client {
         &self,
         transact: wire::Transact,
     ) -> Result<TransactionOutcome, Error> {
-        let mut actions = transact.then.iter().chain(&transact.otherwise);
-        let level = WriteLevel::from_wire(actions.find_map(wire::Action::level).as_ref());
-        let has_level = !matches!(level, WriteLevel::Zone | WriteLevel::Zones(1));
-
         let operation = Operation::Transact(transact);
         let (outcome, via) = self.operate_with_node(operation).await?;
         match outcome {
-            Outcome::Transact(response) if has_level && response.level_zones == 0 => {
-                let message = "the transaction was committed, but the node runs an earlier release and did not wait for other \
-                    zones; finish the upgrade";
-                let error = Error::new(ErrorKind::Unavailable, reason::LEVEL_NOT_REACHED, message);
-                Err(error
-                    .into_applied()
-                    .with_op_id(response.op_id.as_ref().and_then(OpId::from_wire)))
-            }
             Outcome::Transact(response) => TransactionOutcome::from_wire(response, &via),
             Outcome::Get(_)
             | Outcome::Write(_)

@@ -57,7 +57,7 @@ pub(super) fn is_permanent(error: &Error) -> bool {
 fn classify_error(error: &Error) -> RetryClass {
     match error.reason() {
         reason::WATCH_TOO_SLOW => RetryClass::Permanent,
-        // `NO_REPLICA` lasts until an upgrade is finished. A broken connection can be reported
+        // Another node may have the replica. A broken connection can be reported
         // under several different reasons.
         reason::NO_REPLICA | reason::TRANSPORT | reason::UNIMPLEMENTED => {
             RetryClass::MaybePermanent

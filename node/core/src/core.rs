@@ -28,9 +28,9 @@ use crate::consensus::raft_snapshot::send::SnapshotSenders;
 use crate::error::{Error, OpenError};
 use crate::ids::{GroupId, KeyspaceId, NodeId, ReplicationEndpoint};
 use crate::limits::VIEWS_MAX;
-use crate::membership::Membership;
 use crate::membership::bootstrap::StoreBootstrap;
 use crate::membership::node_condition::{is_logged_by_leader, lacks_space_for};
+use crate::membership::{Membership, floor};
 use crate::mirror::Mirrors;
 use crate::node_context::NodeContext;
 use crate::pulses::PulseTable;
@@ -249,9 +249,11 @@ impl Core {
                 );
             }
             Input::VersionAnnounced { node, announcement } => {
-                self.members.record_announcement(node, announcement);
+                let is_connected =
+                    self.members
+                        .record_announcement(self.node.now, node, announcement);
                 self.members
-                    .record_connection(node, announcement.is_some(), self.node.now);
+                    .record_connection(node, is_connected, self.node.now);
                 self.members
                     .update_peer_routes(&mut self.node, &mut self.tracker);
             }
@@ -273,6 +275,7 @@ impl Core {
                 .recovery
                 .is_fenced_off(&self.node, &self.groups, from, &message)
             || lacks_space_for(&self.node, &message)
+            || (self.node.is_below_floor() && !floor::handles(&message))
         {
             return;
         }

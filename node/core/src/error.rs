@@ -238,8 +238,7 @@ pub enum Error {
     /// The request had no effect.
     #[error("{}", describe_nodes_behind(nodes))]
     NodesBehind {
-        /// The names of the nodes that run an older release or are disconnected. Empty if the upgrade only remains
-        /// to be finished.
+        /// The names of the nodes that run an older release or are disconnected.
         nodes: Vec<String>,
     },
     /// An update cannot be applied to the key's current value, for example because that is not a
@@ -308,9 +307,6 @@ pub(crate) const UPGRADE_UNFINISHED: &str =
     "this operation is not available until the cluster upgrade is finished: kv upgrade finish";
 
 fn describe_nodes_behind(nodes: &[String]) -> String {
-    if nodes.is_empty() {
-        return UPGRADE_UNFINISHED.to_owned();
-    }
     let names = nodes.join(", ");
     format!(
         "all nodes must be upgraded and reachable, but these run an older release or are unreachable: {names}"

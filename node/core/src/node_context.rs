@@ -62,10 +62,8 @@ impl NodeContext {
     /// Replaces this core's copy of the catalog, and enables the storage formats that the cluster's
     /// feature level allows.
     pub(crate) fn set_catalog(&mut self, catalog: Arc<Catalog>) {
-        if catalog.level >= FeatureLevel::VALUE_LOG {
+        if catalog.level >= FeatureLevel::FLOOR {
             self.engine.enable_value_log();
-        }
-        if catalog.level >= FeatureLevel::JOURNAL {
             self.engine.enable_journal();
         }
         self.catalog = catalog;

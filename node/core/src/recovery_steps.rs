@@ -7,7 +7,6 @@ use rand::Rng;
 use crate::api::quorum_recovery::{CoreSurvey, NodeSurvey, RecoveryRequest, RecoveryStep};
 use crate::api::request::{LocalRequest, Request, Response};
 use crate::api::request_origin::Requester;
-use crate::catalog::feature_level::FeatureLevel;
 use crate::catalog::quorum_recovery::{RecoveryFence, first_term};
 use crate::consensus::TurnContext;
 use crate::core::Core;
@@ -56,19 +55,6 @@ impl Core {
     }
 
     fn forward_recovery_request(&mut self, from: Requester, request: RecoveryRequest) {
-        // A node's other cores get requests only after its core 0 has responded.
-        let level = FeatureLevel::QUORUM_RECOVERY;
-        if request.core == 0
-            && !self
-                .members
-                .is_level_supported_by(&self.node, request.node, level)
-        {
-            let message =
-                "it is not connected, or runs a release without `kv cluster recover`".to_owned();
-            return self
-                .tracker
-                .respond(from.origin, Err(Error::InvalidArgument { message }));
-        }
         let routed = RoutedRequest {
             origin: from.origin,
             deadline_ns: from.deadline_ns,

@@ -4,6 +4,8 @@
 use rand::Rng;
 
 use crate::api::inputs_outputs::OperatorNotice;
+use crate::catalog::Catalog;
+use crate::consensus::Group;
 use crate::control;
 use crate::control::{ControlCommand, ControlOp};
 use crate::core::Core;
@@ -21,6 +23,10 @@ const NO_TICKET: RequestId = RequestId(0);
 
 impl Core {
     pub(crate) fn tick(&mut self) {
+        if self.node.is_below_floor() {
+            return self.tick_below_floor();
+        }
+
         let now = self.node.now;
         let changed = self.node.pulses.tick();
         let pulses = self.node.pulses.due(&self.node.config, self.node.boot_id);
@@ -28,17 +34,7 @@ impl Core {
 
         let awake = self.groups.begin_tick(&self.node, &changed);
         self.share_budgets(&awake);
-        for waiter in self
-            .tracker
-            .waiters
-            .take_expired(now, self.node.transfer_time())
-        {
-            let Some(waiter) = self.tracker.try_next_replica(&self.node, waiter) else {
-                continue;
-            };
-            let error = self.error_for_unresolved_wait(&waiter);
-            self.complete_waiter(waiter, Err(error));
-        }
+        self.expire_waiters();
         self.tick_coordinations();
         self.tick_level_waits();
         self.views.tick(now, &mut self.groups, &awake);
@@ -46,11 +42,7 @@ impl Core {
         self.views
             .resume_pins(&self.node, &mut self.tracker, &mut self.groups);
         self.tick_read_levels(&awake);
-        self.members
-            .tick_store_validity(&self.node, &mut self.tracker);
-        self.members
-            .tick_bootstrap(&mut self.node, &mut self.tracker);
-        self.join_cluster();
+        self.tick_admission();
         self.members
             .report_seed_differences(&self.node, &mut self.tracker);
         for id in &awake {
@@ -63,6 +55,41 @@ impl Core {
         self.tick_control_leader(raise_level);
         self.forward_unregistered_stores();
         self.groups.end_tick(&self.node, &awake);
+    }
+
+    /// Runs only what the raise to the floor needs. See `membership::floor`.
+    fn tick_below_floor(&mut self) {
+        self.expire_waiters();
+        self.tick_admission();
+        self.tick_group(GroupId::CONTROL);
+
+        let raise = self.members.tick_upgrade(&self.node);
+        if self
+            .groups
+            .group(GroupId::CONTROL)
+            .is_some_and(is_idle_leader)
+        {
+            self.propose_own(raise);
+        }
+    }
+
+    fn expire_waiters(&mut self) {
+        let (now, transfer_time) = (self.node.now, self.node.transfer_time());
+        for waiter in self.tracker.waiters.take_expired(now, transfer_time) {
+            let Some(waiter) = self.tracker.try_next_replica(&self.node, waiter) else {
+                continue;
+            };
+            let error = self.error_for_unresolved_wait(&waiter);
+            self.complete_waiter(waiter, Err(error));
+        }
+    }
+
+    fn tick_admission(&mut self) {
+        self.members
+            .tick_store_validity(&self.node, &mut self.tracker);
+        self.members
+            .tick_bootstrap(&mut self.node, &mut self.tracker);
+        self.join_cluster();
     }
 
     /// Divides the core's budgets for this tick among the awake groups. Resting ones use none.
@@ -134,7 +161,7 @@ impl Core {
             return self.after_raft(id);
         }
         group.fast_path.drop_completed_forwards(&self.tracker);
-        if !target.voters.is_empty() {
+        if !target.voters.is_empty() && !self.node.is_below_floor() {
             group.reconcile_members(&target);
             group.confirm_members(&target);
         }
@@ -162,12 +189,13 @@ impl Core {
     /// such as bootstrapping the cluster, registering the stores of nodes and raising the feature
     /// level.
     fn tick_control_leader(&mut self, raise_level: Option<ControlOp>) {
-        let Some(group) = self.groups.group(GroupId::CONTROL) else {
+        let Some(group) = self
+            .groups
+            .group(GroupId::CONTROL)
+            .filter(|group| is_idle_leader(group))
+        else {
             return;
         };
-        if !group.has_committed_in_term() || group.has_work() {
-            return;
-        }
         let Some(bootstrap) = &self.members.bootstrap else {
             return;
         };
@@ -189,7 +217,10 @@ impl Core {
                 rng.random(),
             );
             match initial_catalog {
-                Ok(catalog) => ops.push(ControlOp::bootstrap(catalog)),
+                Ok(catalog) => {
+                    let level = self.members.initial_level();
+                    ops.push(ControlOp::bootstrap(&Catalog { level, ..catalog }));
+                }
                 Err(error) => self.tracker.out.notices.push(OperatorNotice::Damaged {
                     detail: format!("cannot create the default keyspace during bootstrap: {error}"),
                 }),
@@ -208,6 +239,11 @@ impl Core {
         ops.extend(overdue.map(|(keyspace, round)| ControlOp::AbandonSealing { keyspace, round }));
         ops.extend(self.members.failure_verdicts(&self.node));
         ops.extend(self.members.plan_moves(&self.node));
+        self.propose_own(ops);
+    }
+
+    /// Proposes changes to the catalog for which no request waits.
+    fn propose_own(&mut self, ops: impl IntoIterator<Item = ControlOp>) {
         for op in ops {
             let waiter = self.node.proposal_waiter(NO_TICKET);
             let command = ControlCommand { waiter, op };
@@ -216,4 +252,8 @@ impl Core {
             });
         }
     }
+}
+
+fn is_idle_leader(group: &Group) -> bool {
+    group.has_committed_in_term() && !group.has_work()
 }

@@ -8,9 +8,6 @@ use meridian_proto::admin::v1 as pb;
 use crate::format::format_time;
 use crate::recovery_commands;
 
-/// The feature level of the first release in which a third zone relays messages.
-const ZONE_RELAY_LEVEL: u32 = 12;
-
 /// A node of the cluster, with its status if it responded to the status request.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct NodeWithStatus<'a> {
@@ -128,13 +125,10 @@ impl<'a> ClusterView<'a> {
 
     /// Returns the other zones that reach both `zone` and `other`, and so relay their messages.
     pub(crate) fn relay_zones(&self, zone: &str, other: &str) -> Vec<&'a str> {
-        let has_relays = self
-            .statuses()
-            .any(|status| status.level >= ZONE_RELAY_LEVEL);
         let mut zones = self.zones();
         zones.retain(|third| {
             let reaches = |end| end != *third && self.partition_ms(third, end).is_none();
-            has_relays && self.has_responded(third) && reaches(zone) && reaches(other)
+            self.has_responded(third) && reaches(zone) && reaches(other)
         });
         zones
     }

@@ -76,6 +76,16 @@ impl HealthSummary {
         now_ms: u64,
     ) -> Self {
         let view = ClusterView::new(topology, statuses, now_ms);
+        // Nodes that reject each other look partitioned, and the advice for that would do harm.
+        if let Some(finding) = node_problems::check_upgrade(&view) {
+            let text = format!("{}.", finding.what);
+            return Self {
+                severity: finding.severity,
+                text,
+                findings: vec![finding],
+            };
+        }
+
         let mut findings = rejected_certificates::findings(&view);
         findings.extend(dropped_packets::findings(&view));
         findings.extend(unreachable::findings(&view));

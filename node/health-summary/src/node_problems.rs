@@ -88,6 +88,15 @@ pub(crate) fn check_serving(view: &ClusterView<'_>) -> Option<Finding> {
     )
 }
 
+/// Reports an upgrade that has skipped a release.
+pub(crate) fn check_upgrade(view: &ClusterView<'_>) -> Option<Finding> {
+    let (node, upgrade) = view
+        .statuses()
+        .find_map(|status| Some((&status.node, status.upgrade_problem.as_ref()?)))?;
+    let what = format!("Node {node} has a new release, but {}", upgrade.problem);
+    Some(Finding::bad(what, &format!("{}.", upgrade.advice)).with_location(node))
+}
+
 fn check_retirement(view: &ClusterView<'_>, zone: &pb::Zone) -> Option<Finding> {
     let name = zone.retiring.as_ref().map(|_| &zone.name)?;
     let problem = format!("Zone {name} is being retired");

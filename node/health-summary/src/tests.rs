@@ -498,7 +498,7 @@ fn replica_that_was_erased_for_a_snapshot_is_a_finding() {
 
 #[test]
 fn cut_link_names_the_zone_that_relays_and_leaves_mirrors_current() {
-    ClusterStatuses::healthy().with("", |status| status.level = 12).partition("a", &["b"]).expect_text(
+    ClusterStatuses::healthy().partition("a", &["b"]).expect_text(
         "The network link between zones a and b has been down since 14:02 UTC, and their messages pass through c. Reads and writes \
         are served normally.",
     );

@@ -401,9 +401,7 @@ impl RunningNode {
     ) -> Result<Self, RunError> {
         let cluster = Arc::new(ClusterState::new(config));
         let status = Arc::new(LocalStatus::load(config, &cluster));
-        if stored_catalog::is_bootstrapping(&*engine, cluster.local.announcement.level)
-            && !config.joins
-        {
+        if stored_catalog::is_absent(&*engine) && !config.joins {
             status.lifecycle.begin_bootstrap();
         }
 

@@ -2,7 +2,6 @@
 //! overrides the cluster configuration file, because a node can never change its zone.
 
 use meridian_causal::ZoneId;
-use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_core::store::keys::CatalogKey;
 use meridian_node_server::config::NodeConfig;
 use meridian_storage::Engine;
@@ -35,19 +34,11 @@ pub(super) fn apply_stored_zone(mut config: NodeConfig, engine: &dyn Engine) -> 
     config
 }
 
-/// Returns whether this node has yet to complete the bootstrap of a cluster. That is the case if
-/// its store has no catalog, or has the catalog of a bootstrap by this release that was interrupted
-/// before the feature level was raised.
-///
-/// An unreadable catalog is reported later, when the cores open the store.
-pub(super) fn is_bootstrapping(engine: &dyn Engine, level: FeatureLevel) -> bool {
-    let key = CatalogKey::encode();
-    engine.get(&key).is_ok_and(|stored| {
-        stored.is_none_or(|stored| {
-            let decoded = CatalogKey::decode_record(&key, &stored);
-            decoded.is_ok_and(|(_, catalog)| catalog.is_bootstrapping(level))
-        })
-    })
+/// Returns whether the store has no catalog yet. An unreadable one is reported later, when the cores open the store.
+pub(super) fn is_absent(engine: &dyn Engine) -> bool {
+    engine
+        .get(&CatalogKey::encode())
+        .is_ok_and(|stored| stored.is_none())
 }
 
 /// Returns the id and name of this node's zone according to the stored cluster metadata. Unreadable

@@ -11,7 +11,7 @@ use tonic::{Response, Status};
 use crate::cluster::{Cluster, eventually};
 
 /// Retries `call` until it succeeds, because a new keyspace is not immediately known to every node.
-async fn retry_call<T: Debug>(
+pub(crate) async fn retry_call<T: Debug>(
     cluster: &Cluster,
     call: impl AsyncFn(BackupsClient<Channel>) -> Result<Response<T>, Status>,
 ) -> T {

@@ -49,8 +49,7 @@ async fn request_during_bootstrap_gets_not_admitted_and_never_an_upgrade_error()
     let early_error = add_witness(&mut nodes).await.unwrap_err();
     assert_eq!(reason(&early_error), "NOT_ADMITTED");
     cluster.spawn(1);
-    // Poll without sleeping, because the cluster stays at its initial feature level for only one
-    // tick.
+
     let started = Instant::now();
     while let Err(error) = add_witness(&mut nodes).await {
         assert_eq!(reason(&error), "NOT_ADMITTED", "{error}");
@@ -59,31 +58,15 @@ async fn request_during_bootstrap_gets_not_admitted_and_never_an_upgrade_error()
 }
 
 #[tokio::test]
-async fn cluster_with_manual_upgrades_serves_requests_but_rejects_new_features() {
+async fn new_cluster_with_manual_upgrades_starts_at_the_newest_level() {
     let cluster = Cluster::with_config(&[1, 1], "[upgrade]\nby_hand = true\n");
-    cluster.put_until_acknowledged(0, "k", "v").await;
-    let error = add_witness(&mut nodes_client(&cluster, 0).await).await;
-    let error = error.unwrap_err();
-    assert!(error.message().contains("kv upgrade finish"), "{error}");
-}
-
-async fn status(cluster: &Cluster, index: usize) -> admin::StatusResponse {
-    let mut admin = cluster.admin(index).await;
-    let status = admin.status(admin::StatusRequest {}).await;
-    status.unwrap().into_inner()
-}
-
-#[tokio::test]
-async fn bootstrap_killed_before_raising_the_feature_level_finishes_without_an_operator() {
-    // `by_hand` stops the cluster after the bootstrap and before it raises the feature level.
-    let mut cluster = Cluster::with_config(&[1, 1], "[upgrade]\nby_hand = true\n");
-    assert_eq!(status(&cluster, 0).await.level, 0);
-    (0..2).for_each(|index| cluster.kill(index));
-    let path = cluster.dir.path().join("node.toml");
-    let config = std::fs::read_to_string(&path).unwrap();
-    std::fs::write(path, config.replace("by_hand = true", "")).unwrap();
-    let cluster = cluster.start_all();
-    let status = status(&cluster, 0).await;
+    let status = cluster
+        .admin(0)
+        .await
+        .status(admin::StatusRequest {})
+        .await
+        .unwrap()
+        .into_inner();
     assert_eq!(status.level, status.level_known);
 }
 

@@ -13,6 +13,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
 use tonic_types::StatusExt as _;
 
+use crate::backups::retry_call;
 use crate::cluster::{Cluster, eventually};
 
 /// Number of siblings written to the key `LARGE`. Together they exceed 16 MiB, which is the
@@ -25,13 +26,9 @@ const LARGE: &str = "large";
 /// The default limit of gRPC libraries on the size of a received message.
 const GRPC_DEFAULT_BYTES_MAX: usize = 4 << 20;
 
-/// Starts a cluster that enables only the features of the previous release, which did not limit the
-/// total size of a key's siblings. Oversized keys that were written then remain stored after an
-/// upgrade.
-fn start_at_old_level(zones: &[usize]) -> Cluster {
+fn start(zones: &[usize]) -> Cluster {
     // On a slow machine, a large response can take longer than the default election timeout.
-    let timing = "[timing]\nelection_ticks = 40\n";
-    Cluster::with_config(zones, &format!("[upgrade]\nby_hand = true\n{timing}"))
+    Cluster::with_config(zones, "[timing]\nelection_ticks = 40\n")
 }
 
 fn large_limit<T>(message: T) -> Request<T> {
@@ -79,16 +76,66 @@ async fn write(cluster: &Cluster, put: kv::Put) {
     written.await.unwrap();
 }
 
-/// Writes `SIBLINGS` concurrent versions of the key `LARGE`.
+/// Replaces the keyspace `default` by one in zone `a` that has `SIBLINGS` concurrent versions of the key `LARGE`. A
+/// client cannot write that many, but the backup of an early release can have them.
 async fn write_large(cluster: &Cluster) {
+    let name = || "default".to_owned();
+    let delete = admin::KeyspaceDeleteRequest { name: name() };
+    eventually(async || cluster.admin(0).await.keyspace_delete(delete.clone()).await)
+        .await
+        .unwrap();
+
+    let policy = admin::Policy {
+        zones: vec!["a".to_owned()],
+        ..admin::Policy::default()
+    };
+    let begin = admin::RestoreBeginRequest {
+        name: name(),
+        shards: 1,
+        policy: Some(policy),
+        ..admin::RestoreBeginRequest::default()
+    };
+    let keyspace = retry_call(cluster, async |mut client| {
+        client.restore_begin(begin.clone()).await
+    })
+    .await
+    .keyspace;
+
     for sibling in (1..).take(SIBLINGS) {
         // The values must differ, because siblings with equal values are merged.
-        let put = kv::Put {
+        let version = admin::BackupVersion {
             value: vec![sibling; VALUE_BYTES].into(),
-            ..put(LARGE, kv::Intent::Context)
+            written_at_ms: 5,
+            ..admin::BackupVersion::default()
         };
-        write(cluster, put).await;
+        let write = admin::RestoreWriteRequest {
+            keyspace,
+            zone: "a".to_owned(),
+            nonce: 7,
+            first: sibling.into(),
+            versions: vec![admin::RestoreVersion {
+                key: LARGE.into(),
+                version: Some(version),
+            }],
+            ..admin::RestoreWriteRequest::default()
+        };
+        let stored = eventually(async || {
+            let written = retry_call(cluster, async |mut client| {
+                client.restore_write(write.clone()).await
+            })
+            .await;
+            (written.received == write.first)
+                .then_some(())
+                .ok_or(written)
+        });
+        stored.await.unwrap();
     }
+
+    let end = admin::RestoreEndRequest {
+        keyspace,
+        give_up: false,
+    };
+    retry_call(cluster, async |mut client| client.restore_end(end).await).await;
 }
 
 fn get(key: &str) -> kv::Get {
@@ -183,7 +230,7 @@ async fn read_on_stream(
 
 #[tokio::test]
 async fn oversized_key_is_readable_at_every_node_and_only_its_read_fails_at_the_default_limit() {
-    let cluster = start_at_old_level(&[2]);
+    let cluster = start(&[2]);
     write_large(&cluster).await;
     write(&cluster, put("small", kv::Intent::Blind)).await;
     // One node leads the shard. The other forwards the read and receives the response over a peer
@@ -212,11 +259,11 @@ async fn oversized_key_is_readable_at_every_node_and_only_its_read_fails_at_the_
 
 #[tokio::test]
 async fn scan_pages_fit_the_grpc_default_limit_and_an_oversized_key_gets_its_own_page() {
-    let cluster = start_at_old_level(&[1]);
+    let cluster = start(&[1]);
+    write_large(&cluster).await;
     for key in ["a", "b", "c", "d", "m", "n", "o", "p"] {
         write(&cluster, put(key, kv::Intent::Blind)).await;
     }
-    write_large(&cluster).await;
     let (mut pages, mut page_token) = (Vec::new(), Bytes::new());
     loop {
         let scan = Some(kv::Scan {
@@ -250,7 +297,7 @@ async fn scan_pages_fit_the_grpc_default_limit_and_an_oversized_key_gets_its_own
 
 #[tokio::test]
 async fn transaction_with_an_oversized_response_reports_whether_it_wrote() {
-    let cluster = start_at_old_level(&[2]);
+    let cluster = start(&[2]);
     let keys: Vec<String> = (0..20).map(|n| format!("k{n}")).collect();
     for key in &keys {
         write(&cluster, put(key, kv::Intent::Blind)).await;
@@ -298,6 +345,7 @@ async fn alter(cluster: &Cluster, mode: &str) {
         name: "default".into(),
         policy: Some(admin::Policy {
             mode: mode.into(),
+            zones: ["a", "b", "c"].map(str::to_owned).into(),
             ..admin::Policy::default()
         }),
         ..admin::KeyspaceAlterRequest::default()
@@ -322,9 +370,8 @@ async fn alter(cluster: &Cluster, mode: &str) {
 
 #[tokio::test]
 async fn oversized_key_replicates_to_other_zones_and_survives_every_mode_change() {
-    let cluster = start_at_old_level(&[1, 1, 1]);
+    let cluster = start(&[1, 1, 1]);
     write_large(&cluster).await;
-    expect_large(&cluster, &[0, 1, 2], get(LARGE)).await;
     for mode in ["sync", "snapshot", "async"] {
         alter(&cluster, mode).await;
         let eventual = kv::ReadLevel {
@@ -342,7 +389,7 @@ async fn oversized_key_replicates_to_other_zones_and_survives_every_mode_change(
 
 #[tokio::test]
 async fn oversized_key_reaches_a_replica_that_was_down() {
-    let mut cluster = start_at_old_level(&[3]);
+    let mut cluster = start(&[3]);
     cluster.kill(2);
     write_large(&cluster).await;
     cluster.spawn(2);

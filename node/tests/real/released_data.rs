@@ -2,7 +2,6 @@
 
 use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_proto::admin::v1 as pb;
-use meridian_proto::admin::v1::backups_client::BackupsClient;
 
 use crate::cluster::{Cluster, eventually};
 use crate::grants::reason;
@@ -54,13 +53,10 @@ const CONTENTS: [(&str, &str); 13] = [
     ("mget session/1 session/2 session/3 session/4", "[1 2 3 4]"),
 ];
 
-/// Prepares a cluster of one node that has the released data, and waits for an operator before it
-/// raises the feature level.
+/// Prepares a cluster of one node that has the released data.
 fn released_cluster(archive: &Archive) -> Cluster {
     let cluster = Cluster::prepare(&[1], &[]);
-    cluster.set_config(
-        "redis_databases = [\"default\", \"sessions\", \"orders\"]\n[upgrade]\nby_hand = true",
-    );
+    cluster.set_config("redis_databases = [\"default\", \"sessions\", \"orders\"]");
 
     let archive = zstd::decode_all(archive.bytes).unwrap();
     tar::Archive::new(&archive[..])
@@ -92,7 +88,7 @@ async fn feature_level(cluster: &Cluster) -> u32 {
 async fn assert_served_before_and_after_the_upgrade(archive: &Archive) {
     let mut cluster = released_cluster(archive).start_all();
     assert_released_contents(&cluster, archive).await;
-    assert_eq!(feature_level(&cluster).await, archive.level);
+    assert_eq!(feature_level(&cluster).await, FeatureLevel::FLOOR.0);
 
     let mut admin = cluster.admin(0).await;
     eventually(async || admin.upgrade_finish(pb::UpgradeFinishRequest {}).await)
@@ -123,16 +119,32 @@ async fn data_of_level_13_is_served_before_and_after_the_upgrade_is_finished() {
     assert_served_before_and_after_the_upgrade(&LEVEL_13).await;
 }
 
-/// On this reason, `kv restore` falls back to `RestoreWrite`.
 #[tokio::test]
-async fn sorted_stream_reports_nodes_behind_until_the_upgrade_is_finished() {
-    let cluster = released_cluster(&LEVEL_12).start_all();
-    assert_released_contents(&cluster, &LEVEL_12).await;
+async fn data_below_the_floor_waits_for_a_manual_upgrade_and_names_the_ways_out() {
+    let mut cluster = released_cluster(&LEVEL_12);
+    cluster.set_config(
+        "redis_databases = [\"default\", \"sessions\", \"orders\"]\n[upgrade]\nby_hand = true",
+    );
+    cluster.spawn(0);
 
-    let address = format!("http://{}:7400", cluster.nodes[0].ip);
-    let mut backups = BackupsClient::connect(address).await.unwrap();
-    let response = backups
-        .restore_load(pb::RestoreLoadRequest::default())
-        .await;
-    assert_eq!(reason(&response.unwrap_err()), "NODES_BEHIND");
+    let mut admin = cluster.admin(0).await;
+    let problem = eventually(async || {
+        let status = admin.status(pb::StatusRequest::default()).await.ok();
+        status
+            .and_then(|status| status.into_inner().upgrade_problem)
+            .ok_or("no problem")
+    });
+    assert!(problem.await.unwrap().advice.contains("stop all nodes"));
+    assert_eq!(feature_level(&cluster).await, LEVEL_12.level);
+    assert_eq!(
+        reason(&cluster.get(0, "plain").await.unwrap_err()),
+        "NOT_ADMITTED"
+    );
+
+    eventually(async || admin.upgrade_finish(pb::UpgradeFinishRequest {}).await)
+        .await
+        .unwrap();
+    cluster.wait_ready(0);
+    assert_released_contents(&cluster, &LEVEL_12).await;
+    assert_eq!(feature_level(&cluster).await, FeatureLevel::NEWEST.0);
 }

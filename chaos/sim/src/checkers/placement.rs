@@ -88,7 +88,7 @@ fn find_wrong_count(catalog: &Catalog, keyspace: &Keyspace, group: &GroupRecord)
 fn find_quorum_critical_zone(catalog: &Catalog) -> Option<String> {
     let zones = catalog.zones.keys();
     let mut zones = zones.filter(|zone| catalog.eligible_nodes(**zone).next().is_some());
-    if !catalog.supports_membership_changes() || zones.clone().count() < 3 {
+    if zones.clone().count() < 3 {
         return None;
     }
     let voters = &catalog.control_voters;

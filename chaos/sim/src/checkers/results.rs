@@ -15,7 +15,6 @@ use bytes::Bytes;
 use meridian_causal::{Incarnation, MemberResult, OpId, ZoneId};
 use meridian_core::api::inputs_outputs::Observation;
 use meridian_core::api::request::{Receipt, Write};
-use meridian_core::catalog::feature_level::FeatureLevel;
 
 use super::dots::ObservedEffect;
 use crate::key_prefixes::TTL_COUNTER_PREFIX;
@@ -32,7 +31,7 @@ struct WriteResult {
 #[derive(Debug, PartialEq, Eq)]
 struct Execution {
     result: WriteResult,
-    is_stored: bool,
+
     spans_zones: bool,
 }
 
@@ -61,7 +60,6 @@ impl ResultChecker {
     pub(super) fn observe(&mut self, observation: &Observation) {
         if let Observation::WriteResult {
             group,
-            level,
             op_id,
             number,
             results,
@@ -72,7 +70,7 @@ impl ResultChecker {
                     number: *number,
                     members: results.clone(),
                 },
-                is_stored: *level >= FeatureLevel::STORED_RESULTS,
+
                 spans_zones: group.spans_zones(),
             };
             let executions = self.executions.entry(*op_id).or_default();
@@ -132,9 +130,8 @@ impl ResultChecker {
         is_promoted: bool,
     ) -> CheckerResult {
         let executions = self.executions.get(&op_id).map_or(&[][..], Vec::as_slice);
-        let may_be_lost = |execution: &Execution| {
-            !execution.is_stored || is_promoted || (self.has_lost_disk && !execution.spans_zones)
-        };
+        let may_be_lost =
+            |execution: &Execution| is_promoted || (self.has_lost_disk && !execution.spans_zones);
         let is_correct = if ack.result == WriteResult::default() {
             executions.is_empty()
                 || self.expired.contains(&op_id)
@@ -194,7 +191,7 @@ mod tests {
             };
             let execution = Execution {
                 result: result(Some(*executed)),
-                is_stored: true,
+
                 spans_zones: true,
             };
             let ack = Acknowledgement {

@@ -16,7 +16,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use meridian_causal::{Incarnation, VersionVector, ZoneId};
-use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_core::catalog::{Catalog, Keyspace, Mode};
 use meridian_core::config::BugSwitch;
 use meridian_core::ids::{GroupId, KeyspaceId, ShardId};
@@ -91,7 +90,7 @@ impl ZoneCopyChecker {
             let Some(new) = serving(catalog, old.lineage).filter(|new| new.id != old.id) else {
                 continue;
             };
-            if new.divergence != old.divergence || before.level < FeatureLevel::RETAINED_COPIES {
+            if new.divergence != old.divergence {
                 self.obligations
                     .retain(|other| other.lineage != old.lineage);
                 continue;

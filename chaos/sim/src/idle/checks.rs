@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use meridian_core::api::request::{GroupStatus, LocalRequest, ReadLevel, Request, Response};
 use meridian_core::catalog::Mode;
-use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_core::ids::{GroupId, ShardId};
 use meridian_core::scripted::{TICK_MS, node_id};
 
@@ -118,13 +117,11 @@ impl IdleRun {
                 return self.violation("audit", problem);
             }
 
-            let has_pulses = self.cluster.catalog().level >= FeatureLevel::PULSES;
-            let is_mixed = !self.cluster.script.settings.old_nodes.is_empty();
             for (id, replicas) in self.replicas() {
                 let rests = replicas
                     .iter()
                     .all(|(_, status)| status.rested_ms > Some(0));
-                if is_mixed || (has_pulses && rests) {
+                if rests {
                     awake.remove(&id);
                 }
             }

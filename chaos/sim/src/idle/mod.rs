@@ -27,9 +27,6 @@ use crate::world::{RunResult, RunStats};
 
 const ROUNDS: usize = 3;
 
-/// The newest released level without pulses.
-const OLD_LEVEL: FeatureLevel = FeatureLevel(12);
-
 /// The shortest rests of a run: the default, that of a large cluster, and one that outlasts the run.
 const RESTS_MS: [u64; 3] = [1_000, 9_000, 3_600_000];
 
@@ -92,7 +89,7 @@ impl IdleRun {
                 ..TimingConfig::default()
             },
             old_nodes: old_nodes
-                .map(|node| (node, OLD_LEVEL))
+                .map(|node| (node, FeatureLevel::FLOOR))
                 .collect::<BTreeMap<_, _>>(),
         };
         let spec = KeyspaceSpec {

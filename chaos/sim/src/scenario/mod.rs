@@ -20,11 +20,9 @@ mod zone_retirement;
 
 use std::collections::BTreeSet;
 
-use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_core::catalog::wan_settings::ReadLeases;
 use meridian_core::catalog::{Mode, Policy};
 use meridian_core::config::{ConfigurableLimits, InjectedBugs};
-use meridian_core::format_samples::RELEASED_LEVELS;
 
 pub use node_deaths::NodeDeaths;
 pub use options::{RunOptions, ScenarioKind, ScenarioToggle};
@@ -133,8 +131,7 @@ pub struct Scenario {
     pub promotions: u32,
     /// Whether some nodes start on the previous release and are upgraded during the run.
     pub mixed_versions: bool,
-    /// The newest feature level of the previous release.
-    pub previous_level: FeatureLevel,
+
     /// Whether nodes are added, drained and removed.
     pub changes_members: bool,
     /// If set, disks are replaced one after the other, each as soon as the cluster reports that all
@@ -374,7 +371,7 @@ impl Scenario {
                 .stream("scenario.releases", 0)
                 .chance(MIXED_VERSIONS_SHARE)
                 && retirement.is_none(),
-            previous_level: draw_previous_level(streams),
+
             changes_members: changes_members || retirement.is_some(),
             absent: if with_member_changes {
                 draw_absent(topology, &mut members_rng)
@@ -421,15 +418,6 @@ fn draw_lost_tail_ns(options: &RunOptions, streams: RngStreams) -> Option<u64> {
     let mut rng = streams.stream("scenario.lost-tail", 0);
     let at_ms = options.seconds * rng.between(80, 400);
     rng.chance(LOST_TAIL_SHARE).then_some(at_ms * MS)
-}
-
-/// Draws the level of a release from which a cluster can be upgraded to this one.
-fn draw_previous_level(streams: RngStreams) -> FeatureLevel {
-    let mut levels = RELEASED_LEVELS.to_vec();
-    levels.retain(|level| *level < FeatureLevel::NEWEST);
-
-    let mut rng = streams.stream("scenario.previous_level", 0);
-    rng.pick(&levels).copied().unwrap_or(FeatureLevel::FIRST)
 }
 
 #[cfg(test)]

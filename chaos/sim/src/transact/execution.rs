@@ -268,14 +268,6 @@ impl TxnExecution {
         self.sent_to.filter(|_| self.may_have_effect)
     }
 
-    /// Returns the keyspace that the last request was sent to, if the transaction may have
-    /// committed there. A read-only transaction has no effect, but it also commits.
-    pub fn may_have_committed_at(&self) -> Option<KeyspaceId> {
-        let is_committing_read = self.phase == TxnPhase::Committing && self.program.is_read_only();
-        self.sent_to
-            .filter(|_| self.may_have_effect || is_committing_read)
-    }
-
     /// Returns whether the transaction is still reading, and has planned its reads for another shard
     /// count. A real client does not address shards: one node reads all of them for each page.
     pub fn reads_other_shards(&self, shards: u16) -> bool {

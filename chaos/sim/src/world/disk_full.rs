@@ -3,7 +3,6 @@
 
 use meridian_core::Input;
 use meridian_core::api::node_condition::NodeCondition;
-use meridian_core::catalog::feature_level::FeatureLevel;
 
 use super::World;
 use crate::rng::SEC;
@@ -37,12 +36,8 @@ impl World {
             return Ok(());
         }
 
-        let is_shared = self
-            .catalog_of(node)
-            .is_some_and(|catalog| catalog.level >= FeatureLevel::DISK_SPEED);
         let is_peer = |other: &usize| {
-            is_shared
-                && *other != node
+            *other != node
                 && (topology.nodes_per_zone == 1
                     || topology.zone_of(*other) == topology.zone_of(node))
         };

@@ -295,7 +295,7 @@ impl World {
                 keyspace: if is_split {
                     KeyspaceId(u32::MAX - keyspace.id.0)
                 } else {
-                    keyspaces.handover_origin(keyspace.id)
+                    KeyspaceId::DEFAULT
                 },
                 zone: (keyspace.policy.mode == Mode::Async).then_some(zone),
                 name,

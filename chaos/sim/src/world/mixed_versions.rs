@@ -1,7 +1,7 @@
-//! Rolling upgrades: some nodes start with the previous release, are upgraded one at a time during
+//! Rolling upgrades: all nodes start with the previous release, are upgraded one at a time during
 //! the run, and are occasionally downgraded again.
 //!
-//! An old node supports the feature levels up to the scenario's `previous_level`, and treats data of
+//! An old node supports the feature levels up to the floor, and treats data of
 //! a later level as corruption. A node is downgraded only while another member is still old. After
 //! that, the cluster may raise its feature level, which cannot be undone.
 
@@ -15,34 +15,24 @@ use crate::node::SimNode;
 use crate::rng::{MS, RandomDraws, RngStreams, SEC};
 use crate::violation::CheckerResult;
 
-/// Fraction of nodes that start with the previous release, if that has only the first level.
-const OLD_SHARE: f64 = 0.7;
 /// Fraction of upgrades that are temporarily rolled back.
 const DOWNGRADE_SHARE: f64 = 0.4;
 
 impl World {
-    /// Chooses the nodes that start with the previous release, and schedules their upgrades.
+    /// Starts the nodes with the previous release, and schedules their upgrades.
     pub(super) fn schedule_upgrades(&mut self) {
         if !self.scenario.mixed_versions {
             return;
         }
         let mut rng = RngStreams::new(self.scenario.seed).stream("releases", 0);
         let last = self.scenario.duration_ns.saturating_sub(5 * SEC);
-        let always_old = rng.index(self.nodes.len());
-
-        // Every cluster is bootstrapped at the first level, and a leader raises it only to the level
-        // of its own release. A cluster at a later level therefore begins with old nodes only.
-        let previous_level = self.scenario.previous_level;
-        let are_all_old = previous_level > FeatureLevel::FIRST;
 
         let absent = &self.absent;
         let is_member = |(node, _): &(usize, &mut SimNode)| !absent.contains(node);
         for (node, machine) in self.nodes.iter_mut().enumerate().filter(is_member) {
-            if rng.chance(OLD_SHARE) || node == always_old || are_all_old {
-                machine.set_feature_level(previous_level);
-                let at = rng.between(3 * SEC, last.max(4 * SEC));
-                self.queue.at(at, Event::SwitchRelease { node });
-            }
+            machine.set_feature_level(FeatureLevel::FLOOR);
+            let at = rng.between(3 * SEC, last.max(4 * SEC));
+            self.queue.at(at, Event::SwitchRelease { node });
         }
     }
 
@@ -72,7 +62,7 @@ impl World {
             machine.set_feature_level(if is_upgrade {
                 FeatureLevel::NEWEST
             } else {
-                self.scenario.previous_level
+                FeatureLevel::FLOOR
             });
         }
         if !is_upgrade || self.rng.chance(DOWNGRADE_SHARE) {

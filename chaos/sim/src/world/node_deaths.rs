@@ -7,7 +7,6 @@
 use meridian_core::api::node_requests::NodeRequest;
 use meridian_core::api::request::Request;
 use meridian_core::catalog::Catalog;
-use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_core::catalog::node_failures::MaintenanceHold;
 use meridian_core::ids::NodeId;
 use rand::rngs::SmallRng;
@@ -135,7 +134,7 @@ impl World {
             && !plan.with_rebuilds
             && self.wiped.is_empty()
             && self.scenario.topology.nodes_per_zone > 2
-            && self.latest_catalog.level >= FeatureLevel::NODE_REPLACEMENT
+            && self.latest_catalog.revision > 0
     }
 
     fn power_off(&mut self, node: usize) {

@@ -1,7 +1,6 @@
 //! Reports made-up loads of the nodes, so that leaders gather and spread while faults occur.
 
 use meridian_core::api::request::ControlRequest;
-use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_core::catalog::leader_layout::LeaderChange;
 
 use super::World;
@@ -20,9 +19,7 @@ impl World {
         let catalog = self
             .catalog_of(node)
             .filter(|_| !self.scenario.is_steady && !self.is_healing);
-        let Some(catalog) =
-            catalog.filter(|catalog| catalog.level >= FeatureLevel::GATHERED_LEADERS)
-        else {
+        let Some(catalog) = catalog.filter(|catalog| catalog.revision > 0) else {
             return;
         };
 

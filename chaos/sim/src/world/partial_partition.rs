@@ -10,7 +10,6 @@
 //! In other runs the whole link between two zones stays cut, in one direction or in both. Both still
 //! reach a third zone, so every zone must serve writes and linearizable reads of every shard.
 
-use meridian_core::catalog::feature_level::FeatureLevel;
 use rand::rngs::SmallRng;
 
 use super::World;
@@ -34,7 +33,7 @@ impl World {
     /// Starts the partial partition, if the scenario has one. Must be called after all other faults
     /// are healed.
     pub(super) fn start_partial_partition(&mut self) {
-        if !self.scenario.ends_partitioned || !self.can_keep_control_quorum() {
+        if !self.scenario.ends_partitioned || self.latest_catalog.revision == 0 {
             return;
         }
 
@@ -66,7 +65,7 @@ impl World {
         let members = || (0..self.nodes.len()).filter(|node| self.is_member(*node));
         let knows_all = |node| {
             self.catalog_of(node).is_some_and(|catalog| {
-                catalog.level == FeatureLevel::NEWEST
+                catalog.revision > 0
                     && members().all(|other| catalog.nodes.contains_key(&self.node_id_of(other)))
             })
         };
@@ -125,24 +124,6 @@ impl World {
             self.liveness.cut_links.extend(links);
             self.liveness.cut_off_nodes.push(node);
         }
-    }
-
-    /// Returns whether the control group is guaranteed a quorum while a node is partitioned.
-    ///
-    /// Relaying messages through other nodes requires feature level 10
-    /// (`docs/internals/membership.md`). Below that level a partitioned voter is unavailable, and
-    /// so is a voter that has lost its disk, until it is readmitted and its replica is replaced.
-    fn can_keep_control_quorum(&self) -> bool {
-        let is_available = |node| {
-            self.catalog_of(node).is_some_and(|catalog| {
-                let has_original_disks =
-                    catalog.nodes.values().all(|record| record.generation == 0);
-                catalog.revision > 0
-                    && (catalog.level >= FeatureLevel::AGREED_TIME || has_original_disks)
-            })
-        };
-        let mut present = (0..self.nodes.len()).filter(|node| self.is_member(*node));
-        self.latest_catalog.level >= FeatureLevel::AGREED_TIME || present.all(is_available)
     }
 
     /// Returns whether `node` is a member or is joining, and knows another member in its own zone

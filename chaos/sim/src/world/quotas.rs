@@ -6,7 +6,6 @@
 use std::collections::BTreeMap;
 
 use meridian_core::api::request::{ControlRequest, Request};
-use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_core::catalog::quotas::QuotaChange;
 
 use super::World;
@@ -25,7 +24,7 @@ impl World {
     /// Reports the keyspace's size to `node`, or requests the quota if there is none yet. Called on each tick.
     pub(super) fn tick_quota(&mut self, node: usize) {
         let catalog = self.catalog_of(node).filter(|_| self.scenario.has_quota);
-        let Some(catalog) = catalog.filter(|catalog| catalog.level >= FeatureLevel::QUOTAS) else {
+        let Some(catalog) = catalog.filter(|catalog| catalog.revision > 0) else {
             return;
         };
         let Some(keyspace) = catalog.keyspace_named(KEYSPACE_NAME) else {

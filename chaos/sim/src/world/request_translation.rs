@@ -18,7 +18,6 @@ use meridian_core::api::field_selection::FieldSelection;
 use meridian_core::api::request::{
     DriverRequest, LocalRequest, Query, ReadLevel, Request, ShardRequest, WriteKind,
 };
-use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_core::catalog::{Catalog, Keyspace, Mode, Policy};
 use meridian_core::ids::KeyspaceId;
 
@@ -94,11 +93,7 @@ impl World {
                 // permanent.
                 return None;
             }
-            // The released rules of level 9 lose a TTL that is concurrent with an increment, and replicas of that
-            // release must apply the same.
-            if write.key == RATE_LIMIT_KEY && catalog.level < FeatureLevel::AGREED_TIME {
-                return None;
-            }
+
             write.expires_at_ms = expires_at_ms;
         }
         let Some(keyspace) = catalog.keyspace_named(KEYSPACE_NAME) else {
@@ -110,7 +105,7 @@ impl World {
         let keyspace = stale.unwrap_or(keyspace);
         let logs = ShardLogIds::from_catalog(&catalog, keyspace.id, zone_id(zone));
         set_write_level(keyspace, &mut request);
-        vary_stamped_read(&catalog, keyspace, id, &mut request);
+        vary_stamped_read(keyspace, id, &mut request);
         logs.unmask(&mut request);
         if !self.record_lock_target(id, keyspace, zone)
             && !self.record_target(id, keyspace.id, logs)
@@ -186,7 +181,7 @@ fn set_write_level(keyspace: &Keyspace, request: &mut Request) {
 
 /// Turns some stamped reads into reads of fields or of metadata, which return the same for a short plain value.
 /// Makes a tentative read linearizable where the server would.
-fn vary_stamped_read(catalog: &Catalog, keyspace: &Keyspace, id: u64, request: &mut Request) {
+fn vary_stamped_read(keyspace: &Keyspace, id: u64, request: &mut Request) {
     let Request::Shard(ShardRequest::Read(read)) = request else {
         return;
     };
@@ -194,11 +189,11 @@ fn vary_stamped_read(catalog: &Catalog, keyspace: &Keyspace, id: u64, request: &
         return;
     };
 
-    if keyspace.policy.mode != Mode::Sync || catalog.level < FeatureLevel::TENTATIVE_READS {
+    if keyspace.policy.mode != Mode::Sync {
         read.level = ReadLevel::Linearizable;
     }
     match id % 4 {
-        0 if catalog.level >= FeatureLevel::LARGE_COLLECTIONS => {
+        0 => {
             let selection = FieldSelection::NONE;
             read.query = Query::Fields {
                 key,
@@ -206,9 +201,7 @@ fn vary_stamped_read(catalog: &Catalog, keyspace: &Keyspace, id: u64, request: &
                 is_stamped: true,
             };
         }
-        1 if catalog.level >= FeatureLevel::METADATA_READS && is_fork_key(&key) => {
-            read.query = Query::Metadata { key }
-        }
+        1 if is_fork_key(&key) => read.query = Query::Metadata { key },
         _ => {}
     }
 }

@@ -62,9 +62,7 @@ impl World {
             .map_or(0, |node| node.clock.now(now).wall_ms);
         let conflicts = self.conflict_policy_in(0, |catalog| catalog.keyspace_named(KEYSPACE_NAME));
         // Some runs restore like an earlier `kv`, which has no sorted streams.
-        let catalog = self.catalog_of(self.first_node_in(0));
-        let sorts = catalog.is_some_and(|catalog| catalog.level >= FeatureLevel::BULK_PAGES)
-            && !backup.view.is_multiple_of(4);
+        let sorts = !backup.view.is_multiple_of(4);
         let client = RestoreClient::new(
             &backup,
             policy.unwrap_or_default(),

@@ -99,17 +99,8 @@ impl World {
             self.finish_transaction(index, OperationStatus::Fail);
             return false;
         }
-        let origin = |keyspace| self.observer.lineage().handover_origin(keyspace);
-        let may_send = attempt
-            .may_have_committed_at()
-            .is_none_or(|earlier| origin(earlier) == origin(keyspace));
-        if may_send {
-            attempt.record_target(keyspace, logs);
-        } else {
-            client.awaited_request = 0;
-            self.finish_transaction(index, OperationStatus::Info);
-        }
-        may_send
+        attempt.record_target(keyspace, logs);
+        true
     }
 
     /// Handles the result of a transaction client's request; `None` means a timeout.

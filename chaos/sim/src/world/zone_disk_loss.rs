@@ -84,7 +84,7 @@ impl World {
             let own = self.shard_meta(node, shard);
             let mut others = (0..self.nodes.len()).filter(|other| *other != node);
             own.is_some_and(|own| {
-                if own.feature_level < FeatureLevel::AGREED_TIME {
+                if own.feature_level < FeatureLevel::FLOOR {
                     return false;
                 }
                 let last_seq = own.received.get(own.incarnation);

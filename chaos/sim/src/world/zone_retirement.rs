@@ -11,7 +11,6 @@ use std::borrow::Cow;
 
 use meridian_core::api::node_requests::NodeRequest;
 use meridian_core::api::request::Request;
-use meridian_core::catalog::feature_level::FeatureLevel;
 
 use super::World;
 use super::event::Event;
@@ -64,7 +63,7 @@ impl World {
         let Some(plan) = self.scenario.retirement else {
             return;
         };
-        if self.latest_catalog.level < FeatureLevel::AGREED_TIME {
+        if self.latest_catalog.revision == 0 {
             self.queue
                 .after(SEC, Event::Retire(RetirementStep::LoseZone));
             return;

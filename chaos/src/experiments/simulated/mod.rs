@@ -10,7 +10,6 @@ mod verdicts;
 
 use meridian_core::api::request::ReadLevel;
 use meridian_core::catalog::Mode;
-use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_core::config::{ConfigurableLimits, InjectedBugs};
 use meridian_sim::fault_script::{ScriptedFault, count_alters};
 use meridian_sim::nemesis::FaultKind;
@@ -137,7 +136,7 @@ impl SimulatedTrial<'_> {
             alters,
             promotions,
             mixed_versions: false,
-            previous_level: FeatureLevel::FIRST,
+
             disk_poll_ns: None,
             ends_partitioned: false,
             sole_disk_loss: None,

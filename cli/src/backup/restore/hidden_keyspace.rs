@@ -13,21 +13,14 @@ pub(crate) struct HiddenKeyspace {
     /// The policy with which the cluster created it.
     pub(crate) policy: wire::Policy,
     pub(super) conflicts: ConflictMode,
-    /// The change to the policy that must wait until the keyspace is published, if any. It enables
-    /// last-writer-wins, which earlier releases cannot do during a restore.
-    pub(super) deferred_policy: Option<wire::Policy>,
-    /// The settings that must wait for the same, because an upgrade is not finished.
+    /// The settings that must wait until the keyspace is published, because an upgrade is not finished.
     pub(super) deferred_settings: std::collections::BTreeMap<String, String>,
 }
 
 impl HiddenKeyspace {
-    pub(super) fn new(
-        name: &str,
-        requested: &wire::Policy,
-        created: wire::RestoreBeginResponse,
-    ) -> Self {
+    pub(super) fn new(name: &str, created: wire::RestoreBeginResponse) -> Self {
         let policy = created.policy.unwrap_or_default();
-        let conflicts = ConflictMode::from_policies(requested, &policy);
+        let conflicts = ConflictMode::of(&policy);
         Self {
             name: name.to_owned(),
             id: created.keyspace,
@@ -35,11 +28,6 @@ impl HiddenKeyspace {
             policy,
             conflicts,
             deferred_settings: created.deferred_settings,
-            deferred_policy: (conflicts == ConflictMode::NewestDeferred).then(|| wire::Policy {
-                conflicts: requested.conflicts.clone(),
-                keep_losers_ms: requested.keep_losers_ms,
-                ..wire::Policy::default()
-            }),
         }
     }
 

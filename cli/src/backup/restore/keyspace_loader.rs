@@ -61,12 +61,12 @@ impl<'a> KeyspaceLoader<'a> {
         let now_ms = cluster.client.time_ms().await?;
         let zones = keyspace.receiving_zones(&cluster.client.zone());
         let admin = cluster.client.admin();
-        let target = LoadTarget::probe(&admin, keyspace.id, &zones, now_ms, options.operation);
+        let target = LoadTarget::new(&admin, keyspace.id, &zones, now_ms, options.operation);
 
         Ok(Self {
             bar,
             shards: keyspace.shards,
-            target: Box::pin(target).await?,
+            target,
             filter: VersionFilter {
                 now_ms,
                 ttl_policy: options.ttl_policy,

@@ -53,22 +53,20 @@ pub(super) struct LoadTarget {
     /// The time before which the keyspace has no record of op ids. Retries of older writes fail with
     /// `OUTCOME_UNKNOWN`.
     op_floor_ms: u64,
-    /// Whether the cluster supports `StreamId::Sorted`.
-    pub(super) has_sorted_stream: bool,
+
     /// The name of the operation in messages.
     pub(super) operation: &'static str,
 }
 
 impl LoadTarget {
-    /// Creates the target, and determines whether the cluster supports the sorted stream.
-    pub(super) async fn probe(
+    pub(super) fn new(
         admin: &Admin,
         keyspace: u64,
         zones: &[String],
         op_floor_ms: u64,
         operation: &'static str,
-    ) -> Result<Self, Error> {
-        let mut target = Self {
+    ) -> Self {
+        Self {
             keyspace,
             zones: zones
                 .iter()
@@ -76,26 +74,8 @@ impl LoadTarget {
                 .collect(),
             nonce: rand::random(),
             op_floor_ms,
-            has_sorted_stream: false,
             operation,
-        };
-
-        // The feature level applies to the whole cluster, so one zone's response is enough.
-        let poll = StreamMessage {
-            shard: 0,
-            stream: &StreamId::Sorted,
-            first: 1,
-            versions: Vec::new(),
-            is_flush: false,
-        };
-        if let Some(nodes) = target.zones.first() {
-            target.has_sorted_stream = match target.send(nodes, &poll).await {
-                Ok(_) => true,
-                Err(error) if is_unsupported(&error) => false,
-                Err(error) => return Err(error),
-            };
         }
-        Ok(target)
     }
 
     /// Sends `message` to one of `nodes`, and waits while their zone is short of disk space.
@@ -215,9 +195,4 @@ impl LoadTarget {
              delete data, and {operation} again"
         ))
     }
-}
-
-/// Returns whether the node, or the cluster's feature level, is too old for the request.
-fn is_unsupported(error: &Error) -> bool {
-    [reason::UNIMPLEMENTED, reason::NODES_BEHIND].contains(&last_reason(error))
 }

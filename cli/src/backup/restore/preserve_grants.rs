@@ -5,7 +5,7 @@
 //! deleted.
 
 use meridian_client::proto::admin::v1 as wire;
-use meridian_client::{Error, NodeAdmin, reason};
+use meridian_client::{Error, NodeAdmin};
 
 use super::target_cluster::TargetCluster;
 use crate::app::App;
@@ -23,13 +23,7 @@ impl KeyspaceGrants {
     /// Fetches the grants on the keyspace called `keyspace`. There are none if it does not exist.
     pub(super) async fn fetch(target: &TargetCluster, keyspace: &str) -> Result<Self, Error> {
         let call = |node: NodeAdmin| async move { node.user_list(wire::UserListRequest {}).await };
-        let response = match target.client.admin().any_node(call).await {
-            // The nodes run a release that does not support roles.
-            Err(error) if error.reason() == reason::UNIMPLEMENTED => {
-                wire::UserListResponse::default()
-            }
-            response => response?,
-        };
+        let response = target.client.admin().any_node(call).await?;
         let custom_roles = response.roles.into_iter().filter(|role| !role.built_in);
         let custom_roles: Vec<wire::Role> = custom_roles.collect();
         let has_roles = !custom_roles.is_empty();

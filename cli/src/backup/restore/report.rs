@@ -43,7 +43,8 @@ pub(super) fn print(
                 "zones_not_heard": from.zones_not_heard,
                 "keys": loaded.stats.keys,
                 "expired": loaded.stats.filtered.expired,
-                "lost": loaded.stats.filtered.lww_losers,
+                // A restore keeps every conflicting value.
+                "lost": 0,
                 "leased": loaded.stats.source.counts.leased,
                 "strangers": loaded.stats.filtered.unknown_zones,
                 "seconds": elapsed.as_secs_f64(),
@@ -136,13 +137,7 @@ fn difference_hints(restored: &LoadedKeyspace<'_>) -> Vec<String> {
             filtered.expired
         ));
     }
-    if filtered.lww_losers > 0 {
-        hints.push(format!(
-            "keyspace {name}: skipped {} older conflicting values and restored only the newest value of each key; restoring all \
-             conflicting values is possible only after the cluster has finished its upgrade to the new release",
-            filtered.lww_losers
-        ));
-    }
+
     let leased = restored.stats.source.counts.leased;
     if leased > 0 {
         hints.push(format!(

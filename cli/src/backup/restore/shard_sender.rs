@@ -12,7 +12,6 @@ use super::zone_sender::{SendError, ZoneSender};
 use crate::exit::Failure;
 
 pub(super) struct ShardSender<'a> {
-    has_sorted_stream: bool,
     /// Each stream has an encoder of its own. Otherwise, a few versions that wait for their batch to
     /// fill would keep the memory of a fast stream allocated.
     encoders: BTreeMap<StreamId, VersionEncoder>,
@@ -23,7 +22,6 @@ impl<'a> ShardSender<'a> {
     pub(super) fn new(target: &'a LoadTarget, shard: u32) -> Self {
         let zones = target.zones.iter();
         Self {
-            has_sorted_stream: target.has_sorted_stream,
             encoders: BTreeMap::new(),
             zones: zones
                 .map(|nodes| ZoneSender::new(target, nodes, shard))
@@ -32,7 +30,7 @@ impl<'a> ShardSender<'a> {
     }
 
     pub(super) fn push(&mut self, mut entry: BackupEntry) {
-        if self.has_sorted_stream && is_plain(&entry) {
+        if is_plain(&entry) {
             let (key, version) = (entry.key, entry.versions.pop());
             self.push_version(&StreamId::Sorted, &RestoreVersion { key, version });
             return;

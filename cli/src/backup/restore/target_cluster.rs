@@ -118,7 +118,7 @@ impl TargetCluster {
         let created = self.nodes.call_any(0, call).await?;
 
         self.wait_for_propagation(created.keyspace).await;
-        Ok(HiddenKeyspace::new(name, policy, created))
+        Ok(HiddenKeyspace::new(name, created))
     }
 
     /// Polls the first shard of `keyspace` on every node, until no node reports that the keyspace
@@ -149,12 +149,12 @@ impl TargetCluster {
     /// changes that could not be made during the restore, if there are any.
     pub(crate) async fn publish(&self, loaded: &HiddenKeyspace) -> Result<(), Error> {
         self.send_restore_end(loaded.id, false).await?;
-        if loaded.deferred_policy.is_none() && loaded.deferred_settings.is_empty() {
+        if loaded.deferred_settings.is_empty() {
             return Ok(());
         }
         let request = wire::KeyspaceAlterRequest {
             name: loaded.name.clone(),
-            policy: loaded.deferred_policy.clone(),
+
             settings: loaded.deferred_settings.clone(),
             ..wire::KeyspaceAlterRequest::default()
         };

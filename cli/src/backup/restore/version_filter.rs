@@ -28,21 +28,14 @@ pub(crate) enum TtlPolicy {
 pub(super) enum ConflictMode {
     Siblings,
     Newest,
-    /// Last-writer-wins, but enabled only after the restored keyspace starts serving requests,
-    /// because nodes of an earlier release cannot enable it during a restore. The versions that
-    /// lose under last-writer-wins would be visible until then, so they are not restored.
-    NewestDeferred,
 }
 
 impl ConflictMode {
-    /// Determines how the restored keyspace handles conflicts, by comparing the replication policy
-    /// that the restore `requested` with the one with which the cluster actually `created` the
-    /// keyspace.
-    pub(super) fn from_policies(requested: &Policy, created: &Policy) -> Self {
-        match (&*requested.conflicts, &*created.conflicts) {
-            ("newest", "newest") => Self::Newest,
-            ("newest", _) => Self::NewestDeferred,
-            (_, _) => Self::Siblings,
+    pub(super) fn of(policy: &Policy) -> Self {
+        if policy.conflicts == "newest" {
+            Self::Newest
+        } else {
+            Self::Siblings
         }
     }
 }
@@ -52,8 +45,7 @@ impl ConflictMode {
 pub(in crate::backup) struct FilterStats {
     /// Versions that were skipped because they have expired.
     pub(in crate::backup) expired: u64,
-    /// Versions that were skipped because a newer version of their key wins under last-writer-wins.
-    pub(in crate::backup) lww_losers: u64,
+
     /// Versions written in zones that the cluster does not have, by zone.
     pub(in crate::backup) unknown_zones: BTreeMap<String, u64>,
 }
@@ -61,7 +53,7 @@ pub(in crate::backup) struct FilterStats {
 impl FilterStats {
     pub(super) fn add(&mut self, other: Self) {
         self.expired += other.expired;
-        self.lww_losers += other.lww_losers;
+
         for (zone, versions) in other.unknown_zones {
             *self.unknown_zones.entry(zone).or_default() += versions;
         }
@@ -108,14 +100,7 @@ impl VersionFilter {
         if kept.iter().all(|version| version.deleted) {
             return Vec::new();
         }
-        if self.conflicts != ConflictMode::NewestDeferred {
-            return kept;
-        }
-        let live = |versions: &[BackupVersion]| versions.iter().filter(|one| !one.deleted).count();
-        let before = live(&kept);
-        let winners = lww_winners(kept);
-        stats.lww_losers += u64::try_from(before - live(&winners)).unwrap_or(0);
-        winners
+        kept
     }
 
     /// Returns whether a read finds the key once `versions`, a result of `apply`, are restored.
@@ -130,7 +115,7 @@ impl VersionFilter {
     pub(super) fn visible(&self, versions: &[BackupVersion]) -> Vec<BackupVersion> {
         match self.conflicts {
             ConflictMode::Siblings => versions.to_vec(),
-            ConflictMode::Newest | ConflictMode::NewestDeferred => lww_winners(versions.to_vec()),
+            ConflictMode::Newest => lww_winners(versions.to_vec()),
         }
     }
 
@@ -368,26 +353,6 @@ mod tests {
         let kept = filter.apply(entry_with_times(&versions), &mut FilterStats::default());
         let orders = kept.iter().map(|version| version.written_at_order);
         assert_eq!(orders.collect::<Vec<_>>(), [0, 1, 2]);
-    }
-
-    #[test]
-    fn lww_losers_are_skipped_if_they_would_be_visible() {
-        assert_eq!(
-            restored_and_visible(
-                TtlPolicy::SkipExpired,
-                ConflictMode::NewestDeferred,
-                &[("new", 7, 0), ("old", 5, 0)]
-            ),
-            ["new", "new"]
-        );
-        assert_eq!(
-            restored_and_visible(
-                TtlPolicy::SkipExpired,
-                ConflictMode::NewestDeferred,
-                &[("", 7, 0), ("old", 5, 0)]
-            ),
-            ["", ""]
-        );
     }
 
     #[test]

@@ -139,15 +139,7 @@ pub(in crate::commands) async fn remove(
     let id = response.await?.id;
     control::await_propagation(app, admin).await;
     let name = &request.name;
-    // An id of 0 means that the node does not exist. However, a node of an earlier release also
-    // returns 0 if its own catalog does not have that node yet, so check the topology.
-    let is_member = |nodes: &[wire::Node]| nodes.iter().any(|node| node.name == *name);
-    if id == 0 && is_member(&fetch_topology(admin).await?.nodes) {
-        return Err(Failure::other(format!(
-            "node {name} was not removed, because the node that handled the request has outdated cluster metadata. Retry with: kv \
-             node remove {name}"
-        )));
-    }
+
     let line = match id {
         0 => format!("node {name} does not exist or was already removed"),
         _ => format!("node {name} was removed from the cluster. You can now stop its process"),

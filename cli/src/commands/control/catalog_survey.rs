@@ -26,8 +26,6 @@ pub(in crate::commands) struct NodeCatalogState {
     /// The leader of the control group, according to this node.
     leader: Option<String>,
     is_leader_unreachable: bool,
-    /// The cluster's feature level, according to this node.
-    feature_level: u32,
 }
 
 impl NodeCatalogState {
@@ -38,7 +36,6 @@ impl NodeCatalogState {
             revision: status.copies.as_ref().map(|copies| copies.revision),
             is_leader_unreachable: unreachable.any(|peer| peer.node == status.control_leader),
             leader,
-            feature_level: status.level,
         }
     }
 }
@@ -149,11 +146,6 @@ impl CatalogSurvey {
     pub(in crate::commands) fn revision(&self) -> Option<u64> {
         let revisions = self.responses().filter_map(|(_, state)| state.revision);
         revisions.max()
-    }
-
-    /// Returns the highest feature level that any node reports.
-    pub(in crate::commands) fn feature_level(&self) -> Option<u32> {
-        self.responses().map(|(_, state)| state.feature_level).max()
     }
 
     /// Returns the responding nodes whose cluster metadata is older than `revision`.

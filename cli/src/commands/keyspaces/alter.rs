@@ -37,9 +37,7 @@ pub(in crate::commands) async fn run(
     let survey = CatalogSurvey::take(admin).await;
     let before = fetch_keyspace(&survey, admin, &alter.name).await?;
     let is_split = alter.shards.is_some_and(|shards| shards > before.shards);
-    if alter.shards.is_some() {
-        split_checks::check_feature_level(survey.feature_level())?;
-    }
+
     let before = before.policy.unwrap_or_default();
     let accepted = Box::pin(submit(admin, request)).await?;
     if let Some(shards) = alter.shards {
@@ -56,15 +54,6 @@ pub(in crate::commands) async fn run(
         app.out.hint(&format!("warning: after this change, {line}"));
     }
     let is_moving = altering.is_some() && !alter.cancel;
-    let level = survey.feature_level().filter(|_| is_moving);
-    let of_level = [
-        alter_warnings::lease_loss_warning(level),
-        alter_warnings::copy_loss_warning(level),
-    ];
-    for line in of_level.into_iter().flatten() {
-        app.out.hint(&format!("warning: {line}"));
-        warnings.push(line);
-    }
 
     let started = Instant::now();
     let (mut keyspace, lagging) = Box::pin(finish(app, admin, accepted, wait)).await?;

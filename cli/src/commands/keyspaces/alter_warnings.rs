@@ -35,36 +35,6 @@ pub(super) fn weakened_guarantees(before: &Policy, after: &Policy) -> Vec<String
     lines.into_iter().flatten().collect()
 }
 
-/// The lowest feature level at which a policy change that moves a keyspace to new Raft groups also
-/// transfers its leases and the ids that deduplicate retried transactions.
-const LEASE_TRANSFER_FEATURE_LEVEL: u32 = 11;
-
-/// Returns a warning that moving a keyspace to new Raft groups discards its record of held locks
-/// and committed transactions, if the cluster's feature level is too low to transfer that record.
-pub(super) fn lease_loss_warning(level: Option<u32>) -> Option<String> {
-    let level = level.filter(|level| *level < LEASE_TRANSFER_FEATURE_LEVEL)?;
-    Some(format!(
-        "this change discards the keyspace's record of held locks and committed transactions. As a result, a held lock can \
-         be granted a second time, and a retried transaction can commit twice. Keeping the record requires feature level \
-         {LEASE_TRANSFER_FEATURE_LEVEL}, but the cluster is still at feature level {level}. To keep the record, first \
-         upgrade all nodes and run `kv upgrade finish`"
-    ))
-}
-
-/// The feature level from which a zone keeps its old copy of a keyspace until the new one is complete.
-const RETAINED_COPIES_FEATURE_LEVEL: u32 = 12;
-
-/// Returns a warning that moving a keyspace to new Raft groups discards the copies of slow zones, if
-/// the cluster's feature level is too low to retain them.
-pub(super) fn copy_loss_warning(level: Option<u32>) -> Option<String> {
-    let level = level.filter(|level| *level < RETAINED_COPIES_FEATURE_LEVEL)?;
-    Some(format!(
-        "mirrors and zones that are down discard their copy at the switchover, and cannot be used for recovery until they have \
-         a new one. Keeping the old copies requires feature level {RETAINED_COPIES_FEATURE_LEVEL}, but the cluster is at feature \
-         level {level}. To keep them, first upgrade all nodes and run `kv upgrade finish`"
-    ))
-}
-
 /// Returns whether several zones accept writes without coordination. An empty zone list means all
 /// zones.
 fn has_independent_writers(policy: &Policy) -> bool {
@@ -110,15 +80,6 @@ mod tests {
         let (sync, async_) = (policy("sync", &["a", "b"]), policy("async", &["a", "b"]));
         assert!(weakened_guarantees(&async_, &sync).is_empty());
         assert!(weakened_guarantees(&sync, &sync).is_empty());
-    }
-
-    #[test]
-    fn move_gets_a_warning_only_if_the_feature_level_cannot_transfer_leases() {
-        assert!(
-            lease_loss_warning(Some(10)).is_some_and(|line| line.contains("kv upgrade finish"))
-        );
-        assert_eq!(lease_loss_warning(Some(11)), None);
-        assert_eq!(lease_loss_warning(None), None);
     }
 
     #[test]

@@ -4,20 +4,6 @@ use meridian_client::proto::admin::v1 as wire;
 
 use crate::exit::Failure;
 
-/// The lowest feature level at which shards can be split.
-const SPLIT_FEATURE_LEVEL: u32 = 11;
-
-/// Fails if the cluster may have nodes of a release that would ignore the new shard count.
-pub(super) fn check_feature_level(level: Option<u32>) -> Result<(), Failure> {
-    let Some(level) = level.filter(|level| *level < SPLIT_FEATURE_LEVEL) else {
-        return Ok(());
-    };
-    Err(Failure::other(format!(
-        "splitting shards requires feature level {SPLIT_FEATURE_LEVEL}, but the cluster is at feature level {level}; upgrade all \
-         nodes and run: kv upgrade finish"
-    )))
-}
-
 /// Fails unless the keyspace has `shards` shards, or is being split into that many.
 pub(super) fn check_accepted(keyspace: &wire::Keyspace, shards: u32) -> Result<(), Failure> {
     let target = keyspace.altering.as_ref().map(|altering| altering.shards);
@@ -25,7 +11,7 @@ pub(super) fn check_accepted(keyspace: &wire::Keyspace, shards: u32) -> Result<(
         return Ok(());
     }
     Err(Failure::other(format!(
-        "keyspace {} is not being split: the split was canceled, or the node's release cannot split shards; check with: kv status",
+        "keyspace {} is not being split: the split was canceled; check with: kv status",
         keyspace.name
     )))
 }
@@ -39,12 +25,6 @@ pub(super) fn mirror_warning(policy: &wire::Policy) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn split_is_rejected_below_its_feature_level() {
-        assert!(check_feature_level(Some(10)).is_err());
-        assert!(check_feature_level(Some(11)).is_ok());
-    }
 
     #[test]
     fn response_that_ignores_the_shard_count_is_an_error() {

@@ -173,8 +173,7 @@ impl ReplicaHealth {
         (count > 0).then(|| {
             format!(
                 "do not replace any disk yet. Some shards ({count} in total) would be permanently unavailable after one \
-                 more disk loss. They cannot regain their fault tolerance until the cluster upgrade is complete. Run `kv \
-                 upgrade finish` first"
+                 more disk loss. They regain their fault tolerance once both of their replicas are running"
             )
         })
     }
@@ -382,7 +381,7 @@ mod tests {
         assert!(copies.is_complete() && copies.problem_lines().is_empty());
         assert_eq!(copies.fragile_shards(), 3);
         let warning = copies.fragility_warning().unwrap();
-        assert!(warning.contains("kv upgrade finish"), "{warning}");
+        assert!(warning.contains("do not replace"), "{warning}");
     }
 
     #[test]

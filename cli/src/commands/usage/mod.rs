@@ -4,8 +4,8 @@ mod partial_reports;
 pub(super) mod slowlog;
 pub(super) mod top;
 
+use meridian_client::Error;
 use meridian_client::proto::admin::v1::{ReportedClient, ReportedKey};
-use meridian_client::{Error, reason};
 use serde_json::{Value, json};
 
 use crate::app::App;
@@ -76,16 +76,14 @@ fn check_complete(app: &mut App<'_>, missing_nodes: &[String]) -> CommandResult 
     Err(Failure::incomplete())
 }
 
-/// Returns the response to a call that adds details to a listing. Nodes of an older release have none. Any
-/// other error is printed, and leaves the listing itself valid.
+/// Returns the response to a call that adds details to a listing. An error is
+/// printed, and leaves the listing itself valid.
 pub(super) fn optional_details<T>(
     app: &mut App<'_>,
     subject: &str,
     response: Result<T, Error>,
 ) -> Option<T> {
-    if let Err(error) = &response
-        && error.reason() != reason::UNIMPLEMENTED
-    {
+    if let Err(error) = &response {
         app.out
             .note(&format!("the {subject} are unknown: {}", error.message()));
     }

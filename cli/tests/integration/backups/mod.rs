@@ -121,7 +121,7 @@ async fn second_backup_is_incremental_and_each_backup_can_be_restored() {
 }
 
 #[tokio::test]
-async fn restore_during_an_upgrade_does_not_expose_lww_losers() {
+async fn restore_keeps_the_versions_that_lose_to_a_newer_one() {
     let fixture = Fixture::new().await;
     let sibling = |value: &'static str, written_at_ms| kv::Sibling {
         value: value.into(),
@@ -133,14 +133,6 @@ async fn restore_during_an_upgrade_does_not_expose_lww_losers() {
     fixture.kv(0, "backup create b").await;
     fixture.kv(0, "restore b --as all --conflicts newest").await;
     assert_eq!(fixture.restored("all"), ["k=old", "k=new"]);
-    fixture.node.state.lock().unwrap().backups.is_old_release = true;
-    let output = fixture
-        .kv(0, "restore b --as shown --conflicts newest")
-        .await;
-    assert!(stderr_text(&output).contains("skipped 1 older conflicting values"));
-    assert_eq!(fixture.restored("shown"), ["k=new"]);
-    let altered = &fixture.node.state.lock().unwrap().backups.altered;
-    assert_eq!(*altered, [("shown".to_owned(), "newest".to_owned())]);
 }
 
 #[tokio::test]

@@ -1,7 +1,7 @@
 //! Tests of the sorted stream, through which a restore sends the keys that have a single value.
 
 use meridian_client::proto::kv::v1 as kv;
-use tonic::{Code, Status};
+use tonic::Code;
 
 use super::{Fixture, stderr_text};
 use crate::support::{BackupState, error_status};
@@ -43,21 +43,7 @@ async fn single_values_are_loaded_and_siblings_are_merged() {
 }
 
 #[tokio::test]
-async fn cluster_without_the_sorted_stream_gets_all_versions_merged() {
-    let errors: [fn() -> Status; 2] = [
-        || Status::unimplemented(""),
-        || error_status(Code::FailedPrecondition, "NODES_BEHIND"),
-    ];
-    for error in errors {
-        assert_eq!(
-            restore(backed_up(|node| node.load_error = Some(error)).await).await,
-            0
-        );
-    }
-}
-
-#[tokio::test]
-async fn other_rejection_of_the_sorted_stream_fails_the_restore() {
+async fn rejection_of_the_sorted_stream_fails_the_restore() {
     let fixture =
         backed_up(|node| node.load_error = Some(|| error_status(Code::Internal, "INTERNAL"))).await;
 

@@ -48,11 +48,6 @@ pub(crate) struct BackupState {
     pub(crate) entries_sent: usize,
     /// A keyspace that appears in the topology, but is deleted before it can be read.
     pub(crate) deleted_keyspace: Option<&'static str>,
-    /// Whether the node simulates an earlier release, which cannot enable last-writer-wins during a
-    /// restore.
-    pub(crate) is_old_release: bool,
-    /// The keyspaces that were altered, each with the requested conflict policy.
-    pub(crate) altered: Vec<(String, String)>,
     pending: BTreeMap<u64, PendingRestore>,
     /// The contents of the restored keyspaces, by name.
     pub(crate) restored: BTreeMap<String, VersionsByKey>,
@@ -317,10 +312,7 @@ impl Backups for MockNode {
             ..PendingRestore::default()
         };
         state.backups.pending.insert(keyspace, pending);
-        let mut policy = params.policy.unwrap_or_default();
-        if state.backups.is_old_release {
-            "siblings".clone_into(&mut policy.conflicts);
-        }
+        let policy = params.policy.unwrap_or_default();
         Ok(Response::new(admin::RestoreBeginResponse {
             keyspace,
             shards,

@@ -540,17 +540,6 @@ impl Admin for MockNode {
         }))
     }
 
-    async fn keyspace_alter(
-        &self,
-        request: Request<admin::KeyspaceAlterRequest>,
-    ) -> UnaryResult<admin::KeyspaceAlterResponse> {
-        let params = request.into_inner();
-        let policy = params.policy.unwrap_or_default();
-        let mut state = self.state.lock().unwrap();
-        state.backups.altered.push((params.name, policy.conflicts));
-        Ok(Response::new(admin::KeyspaceAlterResponse::default()))
-    }
-
     async fn keyspace_delete(
         &self,
         _: Request<admin::KeyspaceDeleteRequest>,
@@ -564,6 +553,7 @@ impl Admin for MockNode {
     not_served! {
         status: admin::StatusRequest => admin::StatusResponse;
         mirror: admin::MirrorRequest => admin::MirrorResponse;
+        keyspace_alter: admin::KeyspaceAlterRequest => admin::KeyspaceAlterResponse;
         upgrade_finish: admin::UpgradeFinishRequest => admin::UpgradeFinishResponse;
         console_open: admin::ConsoleOpenRequest => admin::ConsoleOpenResponse;
         keyspace_unlock: admin::KeyspaceUnlockRequest => admin::KeyspaceUnlockResponse;

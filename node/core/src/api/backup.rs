@@ -1,14 +1,11 @@
 //! Requests and responses with which a backup reads shards and a restore writes them.
 
 use bytes::Bytes;
-use meridian_causal::{
-    CollectionKind, Dot, Incarnation, SiblingSet, Subkey, SubkeyKind, VersionVector, ZoneId,
-};
+use meridian_causal::{Dot, Incarnation, SiblingSet, VersionVector, ZoneId};
 use serde::{Deserialize, Serialize};
 
 use crate::api::packed_records::{PackedRecords, RecordPacker};
 use crate::api::write::Effect;
-use crate::catalog::feature_level::FeatureLevel;
 use crate::ids::{KeyspaceId, ShardId};
 
 /// A position in the Raft log of a group.
@@ -47,8 +44,7 @@ pub enum BackupSelection {
     /// The keys whose records have been removed.
     RemovedKeys,
     /// No data. The query fails with [`Error::KeyspaceMoving`](crate::Error::KeyspaceMoving) unless
-    /// another `BackupQuery` has read this shard from the same view. Requires
-    /// [`FeatureLevel::SPLITS`].
+    /// another `BackupQuery` has read this shard from the same view.
     RequireEarlierRead,
 }
 
@@ -211,22 +207,6 @@ pub struct RestoreProgress {
 }
 
 impl BackupRequest {
-    /// Returns the lowest feature level that supports this request.
-    pub(crate) fn required_level(&self) -> FeatureLevel {
-        let is_subkey = |effect: &Effect| Subkey::parse(&effect.key).is_some();
-        let is_member = |effect: &Effect| matches!(Subkey::parse(&effect.key), Some(Subkey { kind: SubkeyKind::Field(name), .. }) if CollectionKind::of_field(name).is_some());
-        match self {
-            Self::RestoreLoad(_) => FeatureLevel::BULK_PAGES,
-            Self::RestoreWrite(batch) if batch.effects.iter().any(is_member) => {
-                FeatureLevel::LARGE_COLLECTIONS
-            }
-            Self::RestoreWrite(batch) if batch.effects.iter().any(is_subkey) => FeatureLevel::MAPS,
-            Self::Started { .. } | Self::Completed { .. } | Self::RestoreWrite(_) => {
-                FeatureLevel::BACKUPS
-            }
-        }
-    }
-
     /// Returns the keyspace and shard that handle this request.
     pub const fn target_shard(&self) -> (KeyspaceId, ShardId) {
         match self {

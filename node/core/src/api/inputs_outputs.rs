@@ -18,7 +18,7 @@ use crate::api::request_wait::RequestWait;
 use crate::api::restart_reason::RestartReason;
 use crate::api::store_validity::StoreValidity;
 use crate::catalog::Catalog;
-use crate::catalog::feature_level::{FeatureLevel, VersionAnnouncement};
+use crate::catalog::feature_level::VersionAnnouncement;
 use crate::catalog::users::Users;
 use crate::error::Error;
 use crate::ids::{GroupId, KeyspaceId, NodeId, RequestId};
@@ -175,8 +175,8 @@ pub struct ReleasedRead {
     pub(crate) expired_by_ms: Option<u64>,
     /// The metadata to add to the result, if the result must be a [`ReadResult::Annotated`].
     pub(crate) metadata: Option<ReadMetadata>,
-    /// For a read of a mirror, the generation to read and the cluster's feature level.
-    pub(crate) mirror: Option<(MirrorReadInfo, FeatureLevel)>,
+    /// For a read of a mirror, the generation to read.
+    pub(crate) mirror: Option<MirrorReadInfo>,
     /// The level and the session of the request, if another replica can serve it.
     pub(crate) request: Option<(ReadLevel, Option<Box<ShardSession>>)>,
 }
@@ -262,8 +262,6 @@ pub enum Observation {
     WriteResult {
         /// The replica's group.
         group: GroupId,
-        /// The feature level of the group's log.
-        level: FeatureLevel,
         /// The write's op id.
         op_id: OpId,
         /// The new value of a counter, or the number of changed map fields.

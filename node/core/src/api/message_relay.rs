@@ -30,8 +30,7 @@ pub struct RelayedMessage {
     /// Whether a relay node that cannot reach the recipient either may use a second relay.
     pub can_relay_again: bool,
     /// Whether the original sender is short of disk space, which it otherwise reports only on direct
-    /// links. Set from
-    /// [`FeatureLevel::RELAYED_SPACE`](crate::catalog::feature_level::FeatureLevel::RELAYED_SPACE) on.
+    /// links.
     pub is_short_of_space: Option<bool>,
     /// The message, as it would be sent on a direct link. Never itself a relayed message.
     pub message: Box<PeerMessage>,

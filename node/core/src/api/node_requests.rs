@@ -3,7 +3,6 @@
 use meridian_causal::ZoneId;
 use serde::{Deserialize, Serialize};
 
-use crate::catalog::feature_level::FeatureLevel;
 use crate::catalog::node_failures::MaintenanceHold;
 use crate::ids::{NodeId, StoreGeneration};
 
@@ -97,25 +96,6 @@ pub enum NodeRequest {
         /// The current cluster time.
         at_ms: u64,
     },
-}
-
-impl NodeRequest {
-    /// Returns the lowest feature level that supports this request.
-    pub(crate) const fn required_level(&self) -> FeatureLevel {
-        match self {
-            Self::ZoneRemove { .. } => FeatureLevel::ZONE_REMOVAL,
-            Self::WitnessAdd { .. } | Self::ZoneRetire { .. } => FeatureLevel::AGREED_TIME,
-            Self::Hold { .. } | Self::DeadAfter { .. } => FeatureLevel::NODE_REPLACEMENT,
-            Self::Rebuild { .. } => FeatureLevel::REBUILDS,
-            Self::Add(_)
-            | Self::Address { .. }
-            | Self::Drain { .. }
-            | Self::Resume { .. }
-            | Self::Remove { .. }
-            | Self::Admit { .. }
-            | Self::ZoneAdd { .. } => FeatureLevel::MEMBERS,
-        }
-    }
 }
 
 /// The description of a node to add to the cluster.

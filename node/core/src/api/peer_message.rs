@@ -68,19 +68,16 @@ pub enum PeerMessage {
     /// peers know for it.
     Admission(AdmissionMessage),
     /// A message between two nodes that cannot reach each other, relayed by a node that both can
-    /// reach (see `membership::message_relay`). Requires
-    /// [`FeatureLevel::AGREED_TIME`](crate::catalog::feature_level::FeatureLevel::AGREED_TIME).
+    /// reach (see `membership::message_relay`).
     Relayed(RelayedMessage),
-    /// A message for follower commit, quorum reads or read leases. Requires
-    /// [`FeatureLevel::WAN`](crate::catalog::feature_level::FeatureLevel::WAN).
+    /// A message for follower commit, quorum reads or read leases.
     FastPath {
         /// The group.
         group: GroupId,
         /// The message.
         message: Box<FastPathMessage>,
     },
-    /// Shows that a core is running. Requires
-    /// [`FeatureLevel::PULSES`](crate::catalog::feature_level::FeatureLevel::PULSES).
+    /// Shows that a core is running.
     Pulse(Pulse),
 }
 
@@ -180,8 +177,7 @@ pub enum ReplicationMessage {
         states: Vec<(Bytes, Bytes)>,
     },
     /// From the receiver: requests the parts of ranges in which the sender's keys differ from its own.
-    /// Replaces `AntiEntropyFetch` from
-    /// [`FeatureLevel::KEY_COMPARISON`](crate::catalog::feature_level::FeatureLevel::KEY_COMPARISON) on.
+    /// Replaces `AntiEntropyFetch`, except for a mirror.
     AntiEntropyCompareKeys {
         /// The id of the anti-entropy round.
         session: u64,
@@ -326,13 +322,10 @@ pub enum AdmissionMessage {
         store: u128,
         /// The sender's own view of its bootstrap state.
         state: BootstrapState,
-        /// The nodes that do not respond to the sender. `None` if the sender does not report them,
-        /// as below
-        /// [`FeatureLevel::AGREED_TIME`](crate::catalog::feature_level::FeatureLevel::AGREED_TIME).
+        /// The nodes that do not respond to the sender. `None` if the sender does not report them.
         unreachable: Option<Vec<NodeId>>,
         /// For the nodes in `unreachable` that the sender has reached recently, the age of that
-        /// contact. Empty below
-        /// [`FeatureLevel::CONTACT_AGES`](crate::catalog::feature_level::FeatureLevel::CONTACT_AGES).
+        /// contact.
         contact_ages_ms: BTreeMap<NodeId, u64>,
         /// A counter that grows with the store's durable writes, and decreases only if the store is
         /// rolled back to an old copy. 0 if not reported.

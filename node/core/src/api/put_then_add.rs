@@ -30,13 +30,6 @@ pub fn check_repeated_writes(list: &[TransactionAction]) -> Result<(), Error> {
     Ok(())
 }
 
-/// Returns whether a list of actions puts a number and then adds to it, which nodes of earlier
-/// releases cannot apply.
-pub(crate) fn has_put_then_add(list: &[TransactionAction]) -> bool {
-    let mut pairs = list.iter().zip(list.iter().skip(1));
-    pairs.any(|(put, add)| adds_to(add, put))
-}
-
 /// Returns whether `add` only adds to numbers that `put` stores in the same key, without overflow.
 fn adds_to(add: &TransactionAction, put: &TransactionAction) -> bool {
     let (
@@ -108,12 +101,7 @@ mod tests {
             ],
         ] {
             assert_eq!(check_repeated_writes(&list), Ok(()));
-            assert!(has_put_then_add(&list));
         }
-        assert!(!has_put_then_add(&[
-            put("a", "1"),
-            write("b", Content::Add(1))
-        ]));
     }
 
     #[test]

@@ -8,7 +8,6 @@ use serde::{Deserialize, Serialize};
 use crate::api::cache_invalidation::ChangePosition;
 use crate::api::feed::{FeedPage, FeedRequest, InheritanceRequest, InheritedPage};
 use crate::api::redis_script_keys::is_script_key;
-use crate::catalog::feature_level::FeatureLevel;
 use crate::ids::GroupId;
 
 /// A query for the changes of one shard. Any complete replica can serve it.
@@ -37,24 +36,12 @@ pub enum ChangesRequest {
         /// The limits of the page.
         limits: WatchPageLimits,
     },
-    /// The next page after a cursor from any zone. Requires feature level `CHANGE_FEED`.
+    /// The next page after a cursor from any zone.
     Feed(Box<FeedRequest>),
-    /// An empty page that ends at the start of the retained history. Requires feature level `CHANGE_FEED`.
+    /// An empty page that ends at the start of the retained history.
     Oldest,
-    /// The next page of the history that a successor inherits. Requires feature level `CHANGE_FEED`.
+    /// The next page of the history that a successor inherits.
     Inheritance(Box<InheritanceRequest>),
-}
-
-impl ChangesRequest {
-    /// Returns the lowest feature level at which a node may send the request to another.
-    pub(crate) const fn required_level(&self) -> FeatureLevel {
-        match self {
-            Self::Position | Self::NextPosition(_) | Self::Page { .. } => {
-                FeatureLevel::REMOTE_WATCHES
-            }
-            Self::Feed(_) | Self::Oldest | Self::Inheritance(_) => FeatureLevel::CHANGE_FEED,
-        }
-    }
 }
 
 /// The keys that a watcher subscribes to.

@@ -88,16 +88,16 @@ macro_rules! settings_table {
 
 settings_table! {
     /// Which of a key's concurrent versions are visible.
-    Conflicts(conflicts: ConflictPolicy) = "conflicts", COUNTERS, is_restored: true;
+    Conflicts(conflicts: ConflictPolicy) = "conflicts", FLOOR, is_restored: true;
     /// Which replicas may serve linearizable reads without a round trip, in `sync` mode. It depends on the clocks of
     /// the cluster.
-    ReadLeases(read_leases: ReadLeases) = "read-leases", WAN, is_restored: false;
+    ReadLeases(read_leases: ReadLeases) = "read-leases", FLOOR, is_restored: false;
     /// Where lists may be popped, in `async` mode. The original of a restored keyspace may hand out the same elements.
-    Pops(pops: PopPolicy) = "pops", WAN, is_restored: false;
+    Pops(pops: PopPolicy) = "pops", FLOOR, is_restored: false;
     /// The time for which shards keep their changes for watchers, in addition to `watch_bytes`.
-    History(history_ms: u64) = "history", CHANGE_FEED, is_restored: true;
+    History(history_ms: u64) = "history", FLOOR, is_restored: true;
     /// Whether keys and values must not even pass through a zone that does not store the keyspace.
-    StrictZones(strict_zones: bool) = "strict-zones", MULTI_SITE, is_restored: true;
+    StrictZones(strict_zones: bool) = "strict-zones", FLOOR, is_restored: true;
     /// The size of the live data at which growing writes are rejected, or 0 for no limit.
     MaxSize(max_bytes: u64) = "max-size", KEYSPACE_SETTINGS, is_restored: true;
     /// The layout of the leaders, if it does not depend on the load.

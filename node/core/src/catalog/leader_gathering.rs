@@ -6,7 +6,6 @@
 
 use meridian_causal::ZoneId;
 
-use super::feature_level::FeatureLevel;
 use super::keyspace_settings::Setting;
 use super::leader_layout::{LeaderChange, LeaderLayout};
 use super::{Catalog, GroupRecord, Keyspace};
@@ -18,7 +17,7 @@ impl Catalog {
     pub fn leader_layout(&self, keyspace: &Keyspace, zone: ZoneId) -> LeaderLayout {
         let pinned = self.pinned_leaders(keyspace);
         // A group that spans zones has only one voter in each.
-        if self.level < FeatureLevel::GATHERED_LEADERS || zone == ZoneId::GLOBAL {
+        if zone == ZoneId::GLOBAL {
             LeaderLayout::Spread
         } else if let Some(layout) = pinned {
             layout
@@ -44,9 +43,7 @@ impl Catalog {
     pub(crate) fn gathered_leader(&self, group: &GroupRecord) -> Option<ReplicaId> {
         let (keyspace, zone) = (self.keyspaces.get(&group.id.keyspace)?, group.id.zone);
         // Spreading would move the only leaders of all such keyspaces to the same node.
-        let is_single = keyspace.shards == 1
-            && zone != ZoneId::GLOBAL
-            && self.level >= FeatureLevel::GATHERED_LEADERS;
+        let is_single = keyspace.shards == 1 && zone != ZoneId::GLOBAL;
         if !is_single && self.leader_layout(keyspace, zone) == LeaderLayout::Spread {
             return None;
         }

@@ -12,7 +12,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use meridian_causal::ZoneId;
 use serde::{Deserialize, Serialize};
 
-use super::feature_level::FeatureLevel;
 use super::{Catalog, GroupRecord};
 use crate::ids::NodeId;
 use crate::limits::{DEAD_AFTER_MS_DEFAULT, DEAD_SHARE_DIVISOR};
@@ -96,8 +95,7 @@ impl Catalog {
         };
         let zone = || self.joined_nodes(record.zone);
         let marked = zone().filter(|other| self.is_dead(*other)).count();
-        self.level >= FeatureLevel::NODE_REPLACEMENT
-            && self.failures.dead_after_ms > 0
+        self.failures.dead_after_ms > 0
             && !record.is_pending_join()
             && !self.is_dead(node)
             && !self.failures.holds.contains_key(&node)

@@ -19,7 +19,6 @@ use crate::api::live_versions::LiveVersions;
 use crate::api::request::Response;
 use crate::api::transaction::ActionResult;
 use crate::api::write::Effect;
-use crate::catalog::feature_level::FeatureLevel;
 use crate::control::ControlCommand;
 use crate::error::Error;
 use crate::ids::GroupId;
@@ -243,7 +242,7 @@ impl Group {
             observe_expiry_checks(self.id, &command, &applied, context)?;
             mark_steps(&command);
             observe_commits(self.id, &applied, context.out);
-            observe_results(self.id, shard.meta().feature_level, &applied, context.out);
+            observe_results(self.id, &applied, context.out);
         }
         let writes = applied.outcomes.into_iter();
         self.outcomes.extend(
@@ -399,12 +398,7 @@ fn observe_commits(group: GroupId, applied: &shard::EntryResults, out: &mut Outp
 }
 
 /// Reports to the simulator's checkers the results of the writes that a log entry executed.
-fn observe_results(
-    group: GroupId,
-    level: FeatureLevel,
-    applied: &shard::EntryResults,
-    out: &mut Outputs,
-) {
+fn observe_results(group: GroupId, applied: &shard::EntryResults, out: &mut Outputs) {
     for (_, op_id, outcome) in &applied.outcomes {
         if let WriteOutcome::Written {
             repeated: false,
@@ -416,7 +410,6 @@ fn observe_results(
         {
             out.observations.push(Observation::WriteResult {
                 group,
-                level,
                 op_id: *op_id,
                 number: *number,
                 results: results.clone(),

@@ -8,10 +8,9 @@ use crate::log::command::Op;
 use crate::node_context::NodeContext;
 use crate::shard::Shard;
 use crate::shard::records::live_bytes::has_uncounted;
-use crate::store::meta::ShardMeta;
 
 impl Group {
-    fn is_below_level(&self, level: FeatureLevel) -> bool {
+    pub(super) fn is_below_level(&self, level: FeatureLevel) -> bool {
         self.shard()
             .is_some_and(|shard| shard.meta().feature_level < level)
     }
@@ -46,10 +45,7 @@ impl Group {
     /// per election timeout. Returns whether it queued one.
     fn enqueue_conflict_policy(&mut self, policy: ConflictPolicy) -> bool {
         let meta = self.shard().map(Shard::meta);
-        let needs_update = |meta: &ShardMeta| {
-            meta.conflict_policy != policy && meta.feature_level >= FeatureLevel::COUNTERS
-        };
-        if !meta.is_some_and(needs_update)
+        if meta.is_none_or(|meta| meta.conflict_policy == policy)
             || self.catalog_retry_ticks > 0
             || !self.has_applied_in_term()
         {

@@ -112,7 +112,7 @@ impl Group {
             self.queue_merges(context.merge_bytes);
             self.raise_level_before_queue(context.level);
             let agreed_ms = context.is_clock_agreed.then_some(context.now.wall_ms);
-            self.propose_queue(context.now, agreed_ms, &mut turn);
+            self.propose_queue(context.now, agreed_ms, context.level, &mut turn);
         }
         // Reads stay queued until the leader has committed an entry of its own term.
         if !self.reads.waiting.is_empty() && self.has_committed_in_term() {
@@ -172,7 +172,13 @@ impl Group {
         self.shard().map_or(0, |shard| shard.meta().changes)
     }
 
-    fn propose_queue(&mut self, now: Now, agreed_ms: Option<u64>, turn: &mut PendingTurn) {
+    fn propose_queue(
+        &mut self,
+        now: Now,
+        agreed_ms: Option<u64>,
+        level: FeatureLevel,
+        turn: &mut PendingTurn,
+    ) {
         if self.queue.is_empty() && self.control_queue.is_empty() {
             return;
         }
@@ -185,7 +191,8 @@ impl Group {
         }
         self.must_log |= self.queue.contains(&Op::InstallPages);
         let mut ops = std::mem::take(&mut self.queue).into_iter().peekable();
-        let mut accepted = true;
+        // An entry would keep the node from returning to the release that the cluster runs.
+        let mut accepted = level >= FeatureLevel::FLOOR;
         while ops.peek().is_some() {
             let mut entry = Vec::new();
             let mut bytes = 0_usize;
@@ -239,12 +246,11 @@ impl Group {
         }
         let meta = self.shard().map(Shard::meta);
         let applied = meta.map_or(Hlc::default(), |meta| meta.hlc);
-        let logs_agreed_time =
-            meta.is_some_and(|meta| meta.feature_level >= FeatureLevel::AGREED_TIME);
+
         self.hlc = self.hlc.max(applied).tick(now.wall_ms);
         let command = Command {
             hlc: self.hlc,
-            agreed_ms: agreed_ms.filter(|_| logs_agreed_time),
+            agreed_ms,
             ops,
         };
         if self.can_propose_unlogged() {

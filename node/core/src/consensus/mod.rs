@@ -147,10 +147,6 @@ pub(crate) struct Group {
     /// Whether the catalog marks the group as recreated after a disk loss. See
     /// [`GroupRecord`](crate::catalog::GroupRecord).
     pub(crate) disk_lost: bool,
-    /// Whether a disk loss has yet to be recorded in the log, so that retries of earlier
-    /// operations, which the group no longer remembers, get an unknown outcome
-    /// (`recovery::lost_op_ids`).
-    pub(crate) needs_loss_marker: bool,
     /// Whether the catalog marks the group as recovered from the loss of its quorum.
     pub(crate) is_recovered: bool,
     /// The catalog's condition for a complete replica, if the group was filled before it opened.
@@ -306,7 +302,6 @@ impl Group {
             rollback_detector,
             vote_hold: VoteHold::Released,
             disk_lost: false,
-            needs_loss_marker: false,
             is_recovered: false,
             fill: None,
             opened_ns: 0,

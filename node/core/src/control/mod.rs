@@ -182,11 +182,8 @@ pub(crate) enum ControlOp {
 
 impl ControlOp {
     /// Returns the command that installs `catalog` as the initial catalog.
-    pub(crate) fn bootstrap(catalog: Catalog) -> Self {
-        if catalog.level == FeatureLevel::FIRST {
-            return Self::Bootstrap(Box::new(catalog));
-        }
-        Self::BootstrapRecord(CatalogKey::encode_record(RecordHeader::default(), &catalog).into())
+    pub(crate) fn bootstrap(catalog: &Catalog) -> Self {
+        Self::BootstrapRecord(CatalogKey::encode_record(RecordHeader::default(), catalog).into())
     }
 }
 

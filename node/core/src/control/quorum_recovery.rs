@@ -67,7 +67,7 @@ pub(super) fn recover(
     nonce: u64,
 ) {
     // Every survivor has taken part in the recovery, and so supports this level.
-    catalog.level = catalog.level.max(FeatureLevel::QUORUM_RECOVERY);
+    catalog.level = catalog.level.max(FeatureLevel::FLOOR);
     catalog.revision = catalog.revision.saturating_add(REVISION_STEP);
     for (node, record) in &decision.survivors {
         catalog.nodes.entry(*node).or_insert_with(|| record.clone());

@@ -85,9 +85,6 @@ impl AbsentNodes {
 
 /// Returns plans for the groups whose replicas should start to move to other nodes now.
 pub(crate) fn next_moves(catalog: &Catalog, absent: &AbsentNodes) -> Vec<GroupMovePlan> {
-    if !catalog.supports_membership_changes() {
-        return Vec::new();
-    }
     let is_data = |group: &&GroupId| **group != GroupId::CONTROL;
     let moving = catalog
         .members
@@ -131,9 +128,7 @@ pub(super) fn required_moves(catalog: &Catalog, absent: &AbsentNodes) -> Vec<Gro
         moves_left: usize::MAX,
         plans: Vec::new(),
     };
-    if catalog.supports_membership_changes() {
-        planner.plan_repairs();
-    }
+    planner.plan_repairs();
     planner.plans
 }
 
@@ -377,7 +372,6 @@ impl Keyspace {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::catalog::feature_level::FeatureLevel;
     use crate::catalog::{Mode, NodeRecord, Policy};
     use crate::config::{ClusterSeed, NodeSeed, ZoneSeed};
     use crate::control::{initial_catalog, nodes};
@@ -410,8 +404,7 @@ mod tests {
             mode,
             ..Policy::default()
         };
-        let mut catalog = initial_catalog(&seed, 32, policy, 7, [0; 32], 9).unwrap();
-        catalog.level = FeatureLevel::MEMBERS;
+        let catalog = initial_catalog(&seed, 32, policy, 7, [0; 32], 9).unwrap();
         catalog
     }
 
@@ -511,10 +504,6 @@ mod tests {
         let mut last_node = catalog(1, Mode::Async);
         last_node.members.draining.insert(NodeId(10));
         assert_eq!(remaining_moves(&last_node), 0);
-        let mut old = catalog(1, Mode::Async);
-        (11..13).for_each(|node| join(&mut old, node));
-        old.level = FeatureLevel::EQUAL_SIBLINGS;
-        assert_eq!(remaining_moves(&old), 0);
     }
 
     #[test]
@@ -533,7 +522,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_moves_below_the_feature_level_or_during_an_alter() {
+    fn nothing_moves_during_an_alter() {
         let mut old = catalog(1, Mode::Async);
         join(&mut old, 11);
         assert!(!next_moves(&old, &AbsentNodes::default()).is_empty());
@@ -541,7 +530,5 @@ mod tests {
         let keyspace = altered.keyspaces.get_mut(&KeyspaceId::DEFAULT).unwrap();
         keyspace.predecessor = Some(KeyspaceId(9));
         assert_eq!(next_moves(&altered, &AbsentNodes::default()), []);
-        old.level = FeatureLevel::EQUAL_SIBLINGS;
-        assert_eq!(next_moves(&old, &AbsentNodes::default()), []);
     }
 }

@@ -52,12 +52,11 @@ pub(crate) fn initial_catalog(
             .collect(),
         next_keyspace: KeyspaceId(KeyspaceId::DEFAULT.0.saturating_add(1)),
         control_voters: control_voters(seed),
+        level: FeatureLevel::NEWEST,
         ..Catalog::default()
     };
     for zone in seed.zones.iter().filter(|zone| zone.is_witness) {
         catalog.zone_states.witnesses.insert(zone.id);
-        // Earlier releases reject a cluster file with a witness, so every node supports this level.
-        catalog.level = FeatureLevel::WITNESS_REPLICAS;
     }
     let near = catalog.zones.keys().next().copied().unwrap_or_default();
     let policy = policy.resolve(&catalog, near)?;
@@ -250,8 +249,7 @@ pub(super) fn target_control_voters(catalog: &Catalog) -> Vec<ReplicaId> {
 /// for the end of an upgrade. It must not be applied to a later catalog, where that node
 /// may be draining.
 pub(crate) fn spread_control_voters(catalog: &Catalog) -> Option<NodeRequest> {
-    let is_due = catalog.supports_membership_changes()
-        && has_majority_zone(catalog, &catalog.control_voters)
+    let is_due = has_majority_zone(catalog, &catalog.control_voters)
         && !has_majority_zone(catalog, &target_control_voters(catalog));
     let mut eligible = catalog
         .zones
@@ -356,12 +354,7 @@ pub(super) mod tests {
     }
 
     pub(in crate::control) fn new_catalog(zones: u16, nodes: u64) -> Catalog {
-        let catalog =
-            initial_catalog(&seed(zones, nodes), 1, Policy::default(), 7, [0; 32], 9).unwrap();
-        Catalog {
-            level: FeatureLevel::NEWEST,
-            ..catalog
-        }
+        initial_catalog(&seed(zones, nodes), 1, Policy::default(), 7, [0; 32], 9).unwrap()
     }
 
     #[test]

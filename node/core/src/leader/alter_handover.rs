@@ -13,7 +13,6 @@ use crate::api::alter_handover::{
 use crate::api::internal_requests::{InternalRequest, InternalResponse};
 use crate::api::request::Response;
 use crate::catalog::Keyspace;
-use crate::catalog::feature_level::FeatureLevel;
 use crate::catalog::lease_transfer::LeaseTransfer;
 use crate::catalog::replication_peers::overlapping_groups;
 use crate::consensus::{Group, Proposer};
@@ -219,12 +218,9 @@ pub(crate) fn is_handover_complete(
 }
 
 fn can_adopt(group: &Group) -> bool {
-    let level = group.shard().map(|shard| shard.meta().feature_level);
     // A group that lost its disk must first log its own op id floor, because an adopted floor would
     // be mistaken for that one.
-    group.has_applied_in_term()
-        && level >= Some(FeatureLevel::HANDOVER)
-        && !group.is_loss_marker_pending()
+    group.has_applied_in_term() && !group.is_loss_marker_pending()
 }
 
 /// Removes the leases, attached keys and results that a split assigns to other children. The op ids

@@ -6,7 +6,6 @@
 use crate::api::feed::{FeedCursor, InheritanceRequest};
 use crate::api::request::{Query, Read, ReadLevel, ReadResult, Request, Response};
 use crate::api::watch::{ChangesQuery, ChangesRequest, WatchResult};
-use crate::catalog::feature_level::FeatureLevel;
 use crate::catalog::replication_peers::overlapping_groups;
 use crate::consensus::{Group, Proposer};
 use crate::error::Error;
@@ -44,10 +43,7 @@ impl InheritancePoll {
     ) -> Option<InternalCall> {
         let source = source_of(group, node)?;
         let meta = group.shard()?.meta();
-        if !group.has_applied_in_term()
-            || meta.anti_entropy.is_some()
-            || meta.feature_level < FeatureLevel::CHANGE_FEED
-        {
+        if !group.has_applied_in_term() || meta.anti_entropy.is_some() {
             return None;
         }
         let inherited = node.ok_or_report(load(group, node))?;
@@ -124,7 +120,7 @@ pub(crate) fn has_inherited(group: &Group, node: &NodeContext) -> Result<bool, E
 /// has received all of its writes as effects.
 fn source_of(group: &Group, node: &NodeContext) -> Option<GroupId> {
     let old = node.catalog.handover_source(group.id.keyspace)?;
-    if node.catalog.level < FeatureLevel::CHANGE_FEED || group.shard()?.meta().changes_floor == 0 {
+    if group.shard()?.meta().changes_floor == 0 {
         return None;
     }
     let sources = overlapping_groups(&node.catalog, Some(old.id), group.id);

@@ -39,7 +39,6 @@ use crate::api::inputs_outputs::{OperatorNotice, Outputs};
 use crate::api::peer_message::{AdmissionMessage as Message, BootstrapState, PeerMessage};
 use crate::api::store_validity::{StoreRejection, StoreValidity};
 use crate::catalog::Catalog;
-use crate::catalog::feature_level::FeatureLevel;
 use crate::config::CoreConfig;
 use crate::error::{Error, OpenError};
 use crate::ids::{NodeId, ReplicaId, StoreGeneration};
@@ -50,7 +49,6 @@ use crate::membership::rollback_detection::{
     PeerStoreProgress, StoreProgressCounter, progress_interval_ms,
 };
 use crate::membership::store_validity::{StoreRegistration, hello_interval_ms, store_registration};
-use crate::membership::{message_relay, store_id};
 use crate::store::keys::{
     NodeIdentity, NodeIdentityKey, PeerStoreKey, StoreOffsetKey, StoreRejectionKey,
 };
@@ -171,7 +169,7 @@ impl StoreBootstrap {
         let fresh = NodeIdentity {
             cluster: config.seed.cluster.clone(),
             node: config.node,
-            store: store_id::new(config.announcement.level, rng.random()),
+            store: rng.random::<u128>().max(NO_STORE + 1),
             admitted_generation: None,
         };
         let mut bootstrap = Self {
@@ -267,8 +265,7 @@ impl StoreBootstrap {
         self.sent_progress = ctx.progress;
         self.progress_due_ns = now.after_ms(progress_interval_ms(peers.len()));
         let has_checked = ctx.reachability.check_if_due(now, &peers);
-        let unreachable =
-            message_relay::is_supported(ctx.catalog).then(|| ctx.reachability.unreachable_nodes());
+
         let state = match (self.identity.admitted_generation, self.wiped) {
             (Some(_), _) => BootstrapState::Member,
             (None, true) => BootstrapState::Wiped,
@@ -278,7 +275,7 @@ impl StoreBootstrap {
             cluster: ctx.config.seed.cluster.clone(),
             store: self.identity.store,
             state,
-            unreachable: unreachable.map(Iterator::collect),
+            unreachable: Some(ctx.reachability.unreachable_nodes().collect()),
             contact_ages_ms: contact_ages_ms(now, ctx),
             progress: ctx.progress,
             run: ctx.boot_id,
@@ -364,10 +361,6 @@ impl StoreBootstrap {
                 }
                 ctx.reachability.record_response(from);
                 if let Some(own_generation) = self.identity.admitted_generation {
-                    // A node of an earlier release has only this way to indicate that a later store
-                    // than the node's first one is registered.
-                    let later = (on_record == NO_STORE).then_some(1);
-                    let replaced_by = replaced_by.or(later.filter(|_| own_generation == 0));
                     let earlier = if boot_id == ctx.boot_id { earlier } else { 0 };
                     let found = store_registration(own_generation, admitted, replaced_by);
                     return Some((found, earlier));
@@ -548,9 +541,6 @@ impl StoreBootstrap {
 /// Returns the time since the last contact with each node that is marked unreachable but has
 /// nevertheless sent a message recently.
 fn contact_ages_ms(now: Now, ctx: &BootstrapContext<'_>) -> BTreeMap<NodeId, u64> {
-    if ctx.catalog.level < FeatureLevel::CONTACT_AGES {
-        return BTreeMap::new();
-    }
     let age = |node| Some((node, ctx.contacts.recent_age_ms(now, node)?));
     ctx.reachability
         .unreachable_nodes()

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use crate::catalog::Catalog;
-use crate::catalog::feature_level::{FeatureLevel, VersionAnnouncement};
+use crate::catalog::feature_level::VersionAnnouncement;
 use crate::catalog::grant_policy::GrantPolicy;
 use crate::ids::NodeId;
 
@@ -16,10 +16,6 @@ pub(super) fn due_change(
     catalog: &Catalog,
     announcements: &BTreeMap<NodeId, VersionAnnouncement>,
 ) -> Option<bool> {
-    if catalog.level < FeatureLevel::CLUSTER_GRANTS {
-        return None;
-    }
-
     let needed = if catalog.grants_required {
         GrantPolicy::Optional
     } else {
@@ -52,7 +48,6 @@ mod tests {
             generation: 0,
         };
         Catalog {
-            level: FeatureLevel::CLUSTER_GRANTS,
             nodes: [1, 2].map(|id| (NodeId(id), record.clone())).into(),
             grants_required,
             ..Catalog::default()
@@ -89,14 +84,5 @@ mod tests {
         let mut awaiting = catalog(false);
         awaiting.nodes.get_mut(&NodeId(2)).unwrap().generation = 1;
         assert_eq!(change(&awaiting, &[Required, ByCertificate]), Some(true));
-    }
-
-    #[test]
-    fn policy_waits_for_its_feature_level() {
-        let upgrading = Catalog {
-            level: FeatureLevel::HANDOVER,
-            ..catalog(false)
-        };
-        assert_eq!(change(&upgrading, &[Required; 2]), None);
     }
 }

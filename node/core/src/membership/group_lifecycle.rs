@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use crate::api::inputs_outputs::OperatorNotice;
 use crate::api::store_validity::{StoreRejection, StoreValidity};
-use crate::catalog::feature_level::FeatureLevel;
 use crate::catalog::{Catalog, GroupRecord};
 use crate::config::CoreConfig;
 use crate::consensus::log::{GroupLog, SpillLimit};
@@ -222,7 +221,7 @@ impl Core {
         let members = local.values().flat_map(|(record, _)| &record.voters);
         self.node.pulses.recipients = members
             .map(|member| member.node())
-            .filter(|node| *node != replica.node() && catalog.level >= FeatureLevel::PULSES)
+            .filter(|node| *node != replica.node())
             .collect();
         for (record, replica) in local.into_values() {
             if !self.groups.contains_key(&record.id) {
@@ -244,8 +243,6 @@ impl Core {
                 let fill = catalog.copies.fills.get(&record.id);
                 group.fill = fill.copied().filter(|_| !ignores_fill);
                 group.disk_lost = record.disk_lost;
-                group.needs_loss_marker =
-                    record.disk_lost && catalog.level >= FeatureLevel::AGREED_TIME;
             }
         }
         self.members.share_conditions(&self.node, &mut self.groups);

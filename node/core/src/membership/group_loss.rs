@@ -12,7 +12,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::catalog::feature_level::FeatureLevel;
 use crate::catalog::{Catalog, GroupReport};
 use crate::consensus::Group;
 use crate::ids::{GroupId, ReplicaId};
@@ -58,8 +57,7 @@ impl EmptyReplicaReports {
 /// their disks.
 pub(super) fn empty_report(group: &Group, catalog: &Catalog) -> Option<GroupReport> {
     let is_empty = group.leader().is_none() && group.has_no_members();
-    let is_supported = catalog.level >= FeatureLevel::LOST_GROUPS;
-    (is_empty && is_supported).then_some(GroupReport::EmptyReplica {
+    is_empty.then_some(GroupReport::EmptyReplica {
         replica: group.replica,
         revision: catalog.revision,
     })

@@ -9,7 +9,6 @@ use crate::api::peer_message::AdmissionMessage;
 use crate::api::request::Response;
 use crate::api::store_validity::{StoreRejection, StoreValidity};
 use crate::catalog::GroupReport;
-use crate::catalog::feature_level::FeatureLevel;
 use crate::control::ControlOp;
 use crate::core::Core;
 use crate::error::{EffectStatus, Error};
@@ -97,7 +96,7 @@ impl Core {
             return self.propose_control_op(routed, ControlOp::AlterReport { group, report });
         };
         let catalog = &self.node.catalog;
-        let is_current = revision == catalog.revision && catalog.level >= FeatureLevel::LOST_GROUPS;
+        let is_current = revision == catalog.revision;
         let recreate_early = self.node.config.injected_bugs.recreate_group_early.is_on();
         if is_current
             && (self
@@ -148,7 +147,7 @@ impl Core {
 
     /// Handles an operator's request to finish a rolling upgrade by raising the feature level.
     pub(crate) fn finish_upgrade(&mut self, routed: &RoutedRequest) {
-        let level = self.node.config.announcement.level;
+        let level = self.node.next_level();
         match self.members.level_raise_error(&self.node, level) {
             Some(error) => self.tracker.respond(routed.origin, Err(error)),
             None => self.propose_control_op(routed, ControlOp::RaiseFeatureLevel { level }),

@@ -44,7 +44,7 @@ impl ContactTracker {
     }
 
     /// Records the nodes that `peer` reports as unreachable. `ages_ms` has the age of the peer's
-    /// last contact with some of them; it is empty below `FeatureLevel::CONTACT_AGES`.
+    /// last contact with some of them.
     pub(super) fn record_report(
         &mut self,
         now: Now,

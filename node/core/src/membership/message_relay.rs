@@ -36,19 +36,12 @@ use crate::api::message_relay::{PeerRoutes, RelayRoutes, RelayedMessage};
 use crate::api::node_condition::{NodeCondition, UnhealthyNodes};
 use crate::api::peer_message::PeerMessage;
 use crate::catalog::Catalog;
-use crate::catalog::feature_level::FeatureLevel;
 use crate::ids::{GroupId, NodeId};
 use crate::limits::NODES_MAX;
 use crate::marks::Mark;
 use crate::node_context::NodeContext;
 use crate::time::Now;
 use crate::tracker::RequestTracker;
-
-/// Returns whether every node supports relayed messages, so that heartbeats may list the nodes that
-/// their sender cannot reach.
-pub(super) fn is_supported(catalog: &Catalog) -> bool {
-    catalog.level >= FeatureLevel::AGREED_TIME
-}
 
 /// Chooses a relay for each node that is unreachable from `own`. Nodes for which there is no relay
 /// are omitted.
@@ -122,9 +115,7 @@ impl Membership {
     /// Recomputes which node relays the messages for each unreachable node, and which nodes are
     /// down. Runs on core 0 after a reachability check, when a link connects or closes, and when a
     /// node that was down responds.
-    ///
-    /// The feature level is not checked, because this node's catalog may be outdated. If peers list
-    /// their unreachable nodes in their heartbeats, all nodes support relaying.
+
     pub(crate) fn update_peer_routes(
         &mut self,
         node: &mut NodeContext,
@@ -239,8 +230,7 @@ impl Membership {
                 from: node.config.node,
                 to,
                 can_relay_again: true,
-                is_short_of_space: (node.catalog.level >= FeatureLevel::RELAYED_SPACE)
-                    .then(|| node.is_short_of_space()),
+                is_short_of_space: Some(node.is_short_of_space()),
                 message: Box::new(core_routing::outgoing(
                     message,
                     u64::from(node.config.core_index),

@@ -25,6 +25,7 @@
 
 pub(crate) mod bootstrap;
 mod failure_detector;
+pub(crate) mod floor;
 mod grant_policy;
 mod group_lifecycle;
 mod group_loss;
@@ -39,7 +40,6 @@ pub(crate) mod rebalance;
 mod replica_health;
 mod retained_replicas;
 mod rollback_detection;
-mod store_id;
 mod store_validity;
 mod strict_zones;
 pub(crate) mod upgrade;

@@ -12,6 +12,7 @@ use rand::Rng;
 use crate::api::node_condition::NodeCondition;
 use crate::api::node_requests::NodeRequest;
 use crate::api::request::{ControlRequest, Request, Response};
+use crate::catalog::feature_level::FeatureLevel;
 use crate::catalog::{Catalog, GroupReport};
 use crate::consensus::conf_change::TargetMembers;
 use crate::consensus::{Group, Proposer};
@@ -97,8 +98,8 @@ impl Membership {
         request: &Request,
     ) -> Result<(), Error> {
         if matches!(request, Request::Control(ControlRequest::UpgradeFinish)) {
-            // Check here, because a node of an older release would not understand the request.
-            let rejection = self.level_raise_error(node, node.config.announcement.level);
+            // Check here, because a leader of the previous release would see nothing to raise.
+            let rejection = self.level_raise_error(node, node.next_level());
             return rejection.map_or(Ok(()), Err);
         }
         let level = request.required_level();
@@ -109,21 +110,19 @@ impl Membership {
             return Err(Error::NotAdmitted);
         }
 
-        // This node's catalog may be outdated, so an earlier attempt of a write may have been applied elsewhere.
-        let unfinished = if request.write_op_id().is_some() {
-            Error::NodesBehind { nodes: Vec::new() }
-        } else {
-            let message = UPGRADE_UNFINISHED.to_owned();
-            Error::InvalidArgument { message }
+        let unfinished = || Error::InvalidArgument {
+            message: UPGRADE_UNFINISHED.to_owned(),
         };
-        Err(self.level_raise_error(node, level).unwrap_or(unfinished))
+        Err(self
+            .level_raise_error(node, level)
+            .unwrap_or_else(unfinished))
     }
 
     fn admit_requests_due(&mut self, node: &NodeContext) -> Vec<NodeRequest> {
         let Some(bootstrap) = &mut self.bootstrap else {
             return Vec::new();
         };
-        if !node.catalog.supports_membership_changes() || !bootstrap.poll_forward_timer(node.now) {
+        if node.catalog.level < FeatureLevel::FLOOR || !bootstrap.poll_forward_timer(node.now) {
             return Vec::new();
         }
         let unregistered = bootstrap.unregistered_stores(&node.config, &node.catalog);
@@ -278,7 +277,7 @@ pub(super) fn move_done_report(
 pub(crate) fn target_members(catalog: &Catalog, id: GroupId) -> TargetMembers {
     let target = TargetMembers {
         revision: catalog.revision,
-        is_reconfiguring: catalog.members.reconfigurations.contains_key(&id),
+
         ..TargetMembers::default()
     };
     if id != GroupId::CONTROL {

@@ -19,7 +19,6 @@ use az::SaturatingAs;
 use bytes::Bytes;
 
 use crate::api::inputs_outputs::OperatorNotice;
-use crate::catalog::feature_level::FeatureLevel;
 use crate::membership::Membership;
 use crate::node_context::NodeContext;
 use crate::replica::groups::Groups;
@@ -160,7 +159,7 @@ impl Membership {
             return;
         };
         let at_start = bootstrap.progress.at_start;
-        if earlier <= at_start || node.catalog.level < FeatureLevel::AGREED_TIME {
+        if earlier <= at_start {
             return;
         }
         bootstrap.progress.record_rollback(earlier, node.now);

@@ -11,6 +11,7 @@ use crate::catalog::feature_level::{FeatureLevel, VersionAnnouncement};
 use crate::control::ControlOp;
 use crate::error::Error;
 use crate::ids::NodeId;
+use crate::membership::floor::OldNodeWatch;
 use crate::membership::{Membership, grant_policy};
 use crate::node_context::NodeContext;
 use crate::time::Now;
@@ -22,22 +23,10 @@ pub(crate) struct UpgradeTracker {
     announcements: BTreeMap<NodeId, VersionAnnouncement>,
     /// The time since which all nodes have been known to run the new release.
     upgraded_since: Option<Now>,
-    /// Whether the store had no catalog when this process started.
-    started_empty: bool,
-    /// Whether a node of an older release has connected to this process.
-    has_seen_old_node: bool,
+    old_nodes: OldNodeWatch,
 }
 
 impl UpgradeTracker {
-    /// Creates the state for a process that has just started. `fresh` means that its store has no
-    /// catalog.
-    pub(crate) fn new(fresh: bool) -> Self {
-        Self {
-            started_empty: fresh,
-            ..Self::default()
-        }
-    }
-
     /// Records the version information that a node announced when it connected, or removes it
     /// (`None`) when the node disconnects.
     pub(crate) fn set_announcement(
@@ -77,99 +66,88 @@ impl UpgradeTracker {
             .any(|announcement| announcement.level < level)
         {
             self.upgraded_since = None;
-            self.has_seen_old_node = true;
         } else if self.blocking_nodes(catalog, level).is_empty() {
             self.upgraded_since.get_or_insert(now);
         }
     }
 
-    /// Returns whether only nodes that support `level` have ever been in the cluster, so that there
-    /// is no release to roll back to.
-    ///
-    /// `is_initial_member` means that this node has never had its disk replaced, so with a fresh
-    /// store it has seen the cluster's bootstrap. After a restart the evidence is in the catalog,
-    /// once every store is registered.
-    fn is_new_cluster(
-        &self,
-        catalog: &Catalog,
-        level: FeatureLevel,
-        is_initial_member: bool,
-    ) -> bool {
-        let are_registered = catalog.nodes.values().all(|node| node.store.is_some());
-        let by_stores = are_registered && catalog.is_bootstrapping(level);
-        !self.has_seen_old_node && (self.started_empty && is_initial_member || by_stores)
+    /// Returns the nodes that prevent the raise to `level`. The floor needs only that no old node is running.
+    fn obstacles(&self, now: Now, catalog: &Catalog, level: FeatureLevel) -> Vec<String> {
+        if level == FeatureLevel::FLOOR && self.old_nodes.is_quiet(now) {
+            return Vec::new();
+        }
+        self.blocking_nodes(catalog, level)
     }
 
-    /// Returns whether the cluster's feature level should be raised without an operator:
-    /// immediately in a new cluster, otherwise once all nodes have run the new release for
-    /// `wait_ms`. Never true while a connected node requires a manual upgrade.
-    fn is_due(&self, now: Now, wait_ms: u64, is_new_cluster: bool) -> bool {
+    /// Returns whether the cluster should be raised to `level` without an operator: to the floor at once, and
+    /// further when all nodes have run the new release for `wait_ms`. Never true while a connected node requires a
+    /// manual upgrade.
+    fn is_due(&self, now: Now, wait_ms: u64, level: FeatureLevel) -> bool {
         let waited = |since: Now| now.mono_ns >= since.after_ms(wait_ms);
-        !self
+        let is_manual = self
             .announcements
             .values()
-            .any(|announcement| announcement.manual_upgrade)
-            && (is_new_cluster || self.upgraded_since.is_some_and(waited))
+            .any(|announcement| announcement.manual_upgrade);
+        !is_manual && (level == FeatureLevel::FLOOR || self.upgraded_since.is_some_and(waited))
     }
 }
 
 impl Membership {
     /// Initializes the upgrade state at startup.
     pub(crate) fn init_upgrade_tracker(&mut self, node: &NodeContext) {
-        let mut upgrade = UpgradeTracker::new(node.catalog.revision == 0);
-        upgrade.set_announcement(node.config.node, Some(node.config.announcement));
-        self.upgrade = upgrade;
+        self.upgrade
+            .set_announcement(node.config.node, Some(node.config.announcement));
+        self.upgrade.old_nodes.record(node.now);
     }
 
     /// Records the version information that another node announced when it connected. `None` means
-    /// that the node has disconnected.
+    /// that the node has disconnected. Returns whether it is connected, which one that cannot reach the floor is not.
     pub(crate) fn record_announcement(
         &mut self,
+        now: Now,
         node: NodeId,
         announcement: Option<VersionAnnouncement>,
-    ) {
-        self.upgrade.set_announcement(node, announcement);
+    ) -> bool {
+        let accepted = announcement.filter(|announced| announced.level >= FeatureLevel::FLOOR);
+        if accepted != announcement {
+            self.upgrade.old_nodes.record(now);
+        }
+        self.upgrade.set_announcement(node, accepted);
+        accepted.is_some()
+    }
+
+    /// Returns the level of a new cluster: the newest that this node and all connected ones support.
+    pub(crate) fn initial_level(&self) -> FeatureLevel {
+        let levels = self
+            .upgrade
+            .announcements
+            .values()
+            .map(|announcement| announcement.level);
+        levels.min().unwrap_or(FeatureLevel::NEWEST)
     }
 
     /// Updates the upgrade state on each tick. If the feature level should be raised, returns the
     /// command to propose in case this node leads the control group.
     pub(crate) fn tick_upgrade(&mut self, node: &NodeContext) -> Option<ControlOp> {
-        let now = node.now;
         let (own, catalog) = (node.config.announcement, &node.catalog);
         if catalog.revision == 0 || catalog.level >= own.level {
             return None;
         }
         self.upgrade.set_announcement(node.config.node, Some(own));
-        self.upgrade.tick(now, catalog, own.level);
-        let raise_early = node.config.injected_bugs.raise_level_early.is_on();
-        let all_support = raise_early || self.upgrade.blocking_nodes(catalog, own.level).is_empty();
-        let is_initial_member = self
-            .replica_id(node)
-            .is_some_and(|own| own.generation() == 0);
-        let wait_ms = node.config.timing.upgrade_wait_ms;
-        let is_new_cluster = self
+        self.upgrade.tick(node.now, catalog, own.level);
+
+        let level = node.next_level();
+        let is_due = self
             .upgrade
-            .is_new_cluster(catalog, own.level, is_initial_member);
-        let due = self.upgrade.is_due(now, wait_ms, is_new_cluster);
-        (all_support && (due || raise_early))
-            .then_some(ControlOp::RaiseFeatureLevel { level: own.level })
+            .is_due(node.now, node.config.timing.upgrade_wait_ms, level)
+            && self.upgrade.obstacles(node.now, catalog, level).is_empty();
+        (is_due || node.config.injected_bugs.raise_level_early.is_on())
+            .then_some(ControlOp::RaiseFeatureLevel { level })
     }
 
     /// Returns the change of the cluster's grant policy that the members' settings call for, if any.
     pub(crate) fn grant_policy_change(&self, catalog: &Catalog) -> Option<ControlOp> {
         grant_policy::due_change(catalog, &self.upgrade.announcements).map(ControlOp::RequireGrants)
-    }
-
-    /// Returns whether `other` is known to support `level`.
-    pub(crate) fn is_level_supported_by(
-        &self,
-        node: &NodeContext,
-        other: NodeId,
-        level: FeatureLevel,
-    ) -> bool {
-        let announcement = self.upgrade.announcements.get(&other);
-        node.catalog.level >= level
-            || announcement.is_some_and(|announcement| announcement.level >= level)
     }
 
     /// Returns the error that prevents raising the cluster to `level` now, if any.
@@ -178,13 +156,24 @@ impl Membership {
         node: &NodeContext,
         level: FeatureLevel,
     ) -> Option<Error> {
-        let nodes = self.upgrade.blocking_nodes(&node.catalog, level);
+        let nodes = self.upgrade.obstacles(node.now, &node.catalog, level);
         let is_blocked = node.catalog.level < level && !nodes.is_empty();
         is_blocked.then_some(Error::NodesBehind { nodes })
     }
 }
 
 impl NodeContext {
+    /// Returns the level to which this node would raise the cluster next. An absent node may come back with the previous
+    /// release, so the floor is a step of its own.
+    pub(crate) fn next_level(&self) -> FeatureLevel {
+        let own = self.config.announcement.level;
+        if self.is_below_floor() {
+            own.min(FeatureLevel::FLOOR)
+        } else {
+            own
+        }
+    }
+
     /// Rejects a catalog whose feature level is higher than this node supports.
     pub(crate) fn check_catalog_level(&self, catalog: &Catalog) -> Result<(), Error> {
         let supported = self.config.announcement.level;
@@ -205,7 +194,6 @@ mod tests {
     use super::*;
     use crate::catalog::NodeRecord;
     use crate::catalog::grant_policy::GrantPolicy;
-    use crate::membership::store_id;
 
     const WAIT_MS: u64 = 1_000;
 
@@ -235,7 +223,7 @@ mod tests {
     }
 
     const OLD: VersionAnnouncement = VersionAnnouncement {
-        level: FeatureLevel::FIRST,
+        level: FeatureLevel::FLOOR,
         manual_upgrade: false,
         grants: GrantPolicy::ByCertificate,
     };
@@ -243,7 +231,7 @@ mod tests {
     /// Returns a tracker for a two-node cluster in which both nodes have run the newest release
     /// since time 0.
     fn all_upgraded() -> UpgradeTracker {
-        let mut upgrade = UpgradeTracker::new(false);
+        let mut upgrade = UpgradeTracker::default();
         for node in [1, 2] {
             upgrade.set_announcement(NodeId(node), Some(VersionAnnouncement::default()));
         }
@@ -252,25 +240,8 @@ mod tests {
     }
 
     fn is_due(upgrade: &mut UpgradeTracker, ms: u64) -> bool {
-        is_due_in(&catalog(), upgrade, ms)
-    }
-
-    fn is_due_in(catalog: &Catalog, upgrade: &mut UpgradeTracker, ms: u64) -> bool {
-        upgrade.tick(at_ms(ms), catalog, FeatureLevel::NEWEST);
-        let is_new_cluster = upgrade.is_new_cluster(catalog, FeatureLevel::NEWEST, true);
-        upgrade.is_due(at_ms(ms), WAIT_MS, is_new_cluster)
-    }
-
-    fn with_stores(stores: [Option<u128>; 2]) -> Catalog {
-        let mut catalog = catalog();
-        for (node, store) in catalog.nodes.values_mut().zip(stores) {
-            node.store = store;
-        }
-        catalog
-    }
-
-    fn new_store() -> u128 {
-        store_id::new(FeatureLevel::NEWEST, u128::MAX)
+        upgrade.tick(at_ms(ms), &catalog(), FeatureLevel::NEWEST);
+        upgrade.is_due(at_ms(ms), WAIT_MS, FeatureLevel::NEWEST)
     }
 
     #[test]
@@ -304,47 +275,5 @@ mod tests {
         };
         upgrade.set_announcement(NodeId(2), Some(manual));
         assert!(!is_due(&mut upgrade, 10 * WAIT_MS));
-    }
-
-    #[test]
-    fn cluster_bootstrapped_by_new_nodes_only_does_not_wait() {
-        let mut upgrade = UpgradeTracker {
-            started_empty: true,
-            ..all_upgraded()
-        };
-        assert!(is_due(&mut upgrade, 0));
-        upgrade.set_announcement(NodeId(2), Some(OLD));
-        assert!(!is_due(&mut upgrade, 0));
-    }
-
-    #[test]
-    fn bootstrap_by_new_nodes_does_not_wait_after_a_restart() {
-        let catalog = with_stores([Some(new_store()); 2]);
-        assert!(is_due_in(&catalog, &mut all_upgraded(), 0));
-    }
-
-    #[test]
-    fn older_or_unregistered_store_keeps_the_waiting_period() {
-        let older = store_id::new(FeatureLevel::COUNTERS, 7);
-        for other in [Some(u128::MAX), Some(older), None] {
-            let catalog = with_stores([Some(new_store()), other]);
-            assert!(
-                !is_due_in(&catalog, &mut all_upgraded(), WAIT_MS - 1),
-                "{other:?}"
-            );
-            assert!(
-                is_due_in(&catalog, &mut all_upgraded(), WAIT_MS),
-                "{other:?}"
-            );
-        }
-    }
-
-    #[test]
-    fn old_cluster_whose_disks_were_all_replaced_keeps_the_waiting_period() {
-        let mut catalog = with_stores([Some(new_store()); 2]);
-        for node in catalog.nodes.values_mut() {
-            node.generation = 1;
-        }
-        assert!(!is_due_in(&catalog, &mut all_upgraded(), 0));
     }
 }

@@ -12,7 +12,6 @@
 
 use meridian_causal::{Incarnation, ZoneId};
 
-use crate::catalog::feature_level::FeatureLevel;
 use crate::catalog::replication_peers::other_zone_groups;
 use crate::catalog::zones::RetirementStage;
 use crate::catalog::{Catalog, GroupReport};
@@ -39,10 +38,7 @@ pub(crate) fn advance_retirements(
     proposer: &mut Proposer<'_>,
     context: &mut ReplicationContext<'_>,
 ) {
-    let is_unsupported = proposer
-        .shard()
-        .is_none_or(|shard| shard.meta().feature_level < FeatureLevel::AGREED_TIME);
-    if is_unsupported || proposer.queued_ops() > 0 {
+    if proposer.shard().is_none() || proposer.queued_ops() > 0 {
         return;
     }
     let retiring = context.catalog.retiring_peers(proposer.id());

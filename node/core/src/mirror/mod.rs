@@ -80,7 +80,6 @@ use successor_seeding::SeedSession;
 
 use crate::api::request::Response;
 use crate::catalog::GroupReport;
-use crate::catalog::feature_level::FeatureLevel;
 use crate::catalog::mirror_placement::mirror_zones;
 use crate::error::Error;
 use crate::ids::{GroupId, KeyspaceId, ShardId};
@@ -137,6 +136,12 @@ type DueControlReport = Option<((GroupId, GroupReport), usize)>;
 /// A range of storage keys. The start is inclusive and the end is exclusive.
 type StorageKeyRange = (Vec<u8>, Vec<u8>);
 
+/// Returns whether this zone must keep its mirror of `keyspace`. The mirror of a keyspace that was replaced is kept while
+/// the catalog retains it.
+fn retains_mirror(node: &NodeContext, keyspace: KeyspaceId) -> bool {
+    mirror_zones(&node.catalog, keyspace).contains(&node.zone()) || node.is_retained(keyspace)
+}
+
 impl Mirrors {
     /// Loads from the store the state of the mirrored shards, and the pointer records that name the
     /// snapshot that each mirror serves. Only the first call has an effect.
@@ -148,30 +153,6 @@ impl Mirrors {
                 .and_then(|()| self.load_pointers(node));
             tracker.report_read_error(loaded);
         }
-    }
-
-    /// Returns whether this zone must keep its mirror of `keyspace`. The mirror of a keyspace that
-    /// was replaced is kept while the catalog retains it. Below the feature level of retained copies,
-    /// it is kept until this zone serves a snapshot of the keyspace that replaced it.
-    fn retains_mirror(&self, node: &NodeContext, keyspace: KeyspaceId) -> bool {
-        let (catalog, zone) = (&node.catalog, node.zone());
-        if mirror_zones(catalog, keyspace).contains(&zone) {
-            return true;
-        }
-        if catalog.level >= FeatureLevel::RETAINED_COPIES {
-            return node.is_retained(keyspace);
-        }
-
-        let moved = catalog.keyspaces.get(&keyspace).filter(|found| found.moved);
-        let successor = moved.and_then(|moved| {
-            let mut open = catalog.open_keyspaces();
-            open.find(|open| open.lineage == moved.lineage)
-        });
-        successor.is_some_and(|successor| {
-            let current = self.coordinators.get(&successor.id);
-            let current = current.and_then(|zone| zone.pointer.as_ref());
-            mirror_zones(catalog, successor.id).contains(&zone) && current.is_none()
-        })
     }
 
     /// Visits all shards once per interval and catalog: drops those that are no longer needed, and lets the
@@ -195,7 +176,7 @@ impl Mirrors {
         let mirrored = self.coordinators.keys().copied();
         let mirrored = mirrored.chain(self.shards.keys().map(|(id, _)| *id));
         let mut kept: BTreeSet<KeyspaceId> = mirrored.collect();
-        kept.retain(|id| self.retains_mirror(node, *id));
+        kept.retain(|id| retains_mirror(node, *id));
         let removed = self.shards.extract_if(.., |(id, _), _| !kept.contains(id));
         let removed = removed
             .flat_map(|((keyspace, shard), _)| mirror_ranges(ShardPrefix { keyspace, shard }));

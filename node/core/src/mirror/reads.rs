@@ -9,7 +9,6 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use meridian_causal::Incarnation;
 use meridian_storage::{Read, ScanCallback, StorageError};
 
 use super::Mirrors;
@@ -21,14 +20,12 @@ use crate::api::request::{
 };
 use crate::api::request_origin::{RequestOrigin, Requester};
 use crate::catalog::Sharding;
-use crate::catalog::feature_level::FeatureLevel;
 use crate::catalog::mirror_placement::{mirror_replicas, mirror_zones};
 use crate::error::Error;
 use crate::ids::{KeyspaceId, NodeId, ShardId};
 use crate::node_context::NodeContext;
 use crate::store::keys::mirror::decode_shard_prefix;
-use crate::store::keys::{MirrorVersionKey, RecordKind, ShardMetaKey, ShardPrefix, VersionKey};
-use crate::store::meta::ShardMeta;
+use crate::store::keys::{MirrorVersionKey, RecordKind, ShardPrefix, VersionKey};
 use crate::tracker::{RequestTracker, RoutedRequest};
 
 /// A storage adapter that presents one generation of a mirror under the storage keys of an ordinary
@@ -36,18 +33,11 @@ use crate::tracker::{RequestTracker, RoutedRequest};
 pub(super) struct MirrorGenerationReader<'r> {
     read: &'r dyn Read,
     generation: u64,
-    /// The feature level in the shard's metadata, which a mirror does not store.
-    level: FeatureLevel,
 }
 
 impl<'r> MirrorGenerationReader<'r> {
     pub(super) fn new(read: &'r dyn Read, generation: u64) -> Self {
-        let level = FeatureLevel::FIRST;
-        Self {
-            read,
-            generation,
-            level,
-        }
+        Self { read, generation }
     }
 
     /// Converts a range of version keys to the shard that it starts in, and the range of the mirror's keys.
@@ -143,13 +133,6 @@ impl Read for MirrorGenerationReader<'_> {
         to: &[u8],
         visit: &mut ScanCallback<'_>,
     ) -> Result<(), StorageError> {
-        if from.first() == Some(&RecordKind::ShardMeta.number()) {
-            let mut meta = ShardMeta::new(Incarnation::from_raw(0));
-            meta.feature_level = self.level;
-            let _flow = visit(from, &ShardMetaKey::encode_record(&meta));
-            return Ok(());
-        }
-
         if !is_version_key(from) || from >= to {
             return Ok(());
         }
@@ -189,13 +172,10 @@ pub(crate) fn serve(
     keyspace: KeyspaceId,
     sharding: Sharding,
     query: &Query,
-    (stamp, level): (MirrorReadInfo, FeatureLevel),
+    stamp: MirrorReadInfo,
     expired_by_ms: Option<u64>,
 ) -> Result<ReadResult, Error> {
-    let state = MirrorGenerationReader {
-        level,
-        ..MirrorGenerationReader::new(read, stamp.generation)
-    };
+    let state = MirrorGenerationReader::new(read, stamp.generation);
     let result = if let Query::BackupDelta(request) = query {
         let place = ShardPrefix {
             keyspace,
@@ -406,16 +386,8 @@ impl Mirrors {
         let pinned = PinnedSnapshot::new(node.engine.view()?);
         let is_small = read.query.is_small();
         let now_ms = node.agreed_time_ms();
-        let released = |id| {
-            ReleasedRead::for_mirror(
-                id,
-                read.keyspace,
-                read.query,
-                pinned,
-                (stamp, node.catalog.level),
-                now_ms,
-            )
-        };
+        let released =
+            |id| ReleasedRead::for_mirror(id, read.keyspace, read.query, pinned, stamp, now_ms);
         match origin {
             RequestOrigin::Driver(id) => tracker.out.reads.push(released(id)),
             RequestOrigin::Core => {}

@@ -9,7 +9,6 @@ use crate::api::inputs_outputs::{PinnedSnapshot, ReleasedRead};
 use crate::api::mirror::MirrorReadInfo;
 use crate::api::request::{Query, Read as ReadRequest, ReadResult};
 use crate::catalog::Sharding;
-use crate::catalog::feature_level::FeatureLevel;
 use crate::error::Error;
 use crate::ids::{KeyspaceId, RequestId};
 use crate::store::write_workspace::WriteWorkspace;
@@ -23,7 +22,7 @@ impl ReleasedRead {
         keyspace: KeyspaceId,
         query: Query,
         pinned: PinnedSnapshot,
-        stamp: (MirrorReadInfo, FeatureLevel),
+        stamp: MirrorReadInfo,
         expired_by_ms: Option<u64>,
     ) -> Self {
         Self {

@@ -11,11 +11,10 @@ use meridian_storage::prefix_end;
 use crate::api::field_selection::FieldSelection;
 use crate::api::redis_script_keys;
 use crate::api::request::{ReadResult, ScanFilter};
-use crate::catalog::feature_level::FeatureLevel;
 use crate::error::Error;
 use crate::limits::{PAGE_READ_BYTES_MAX, SCAN_BYTES_MAX, SCAN_KEYS_MAX};
 use crate::shard::records::key_reader::{LogicalKeyReader, map_bytes};
-use crate::store::keys::{ConflictKey, ShardMetaKey, VersionKey, successor};
+use crate::store::keys::{ConflictKey, VersionKey, successor};
 
 /// Returns the directory that contains `key`, relative to a parent directory of `within` bytes.
 /// That is the key up to and including its next `/` or `:`, or `None` if it has no further
@@ -67,29 +66,18 @@ impl ScanPageBuilder {
     }
 
     /// Passes over a key that is not listed. If the page has read too much, a deleted key ends it, and shows
-    /// where the next page starts. Nodes understand that from the feature level `since` on.
-    fn skip_key(
-        &mut self,
-        reader: LogicalKeyReader<'_>,
-        key: &[u8],
-        set: &SiblingSet,
-        since: FeatureLevel,
-    ) -> Result<ControlFlow<()>, Error> {
+    /// where the next page starts.
+    fn skip_key(&mut self, key: &[u8], set: &SiblingSet) -> ControlFlow<()> {
         if self.read_bytes <= PAGE_READ_BYTES_MAX || set.has_live() {
-            return Ok(ControlFlow::Continue(()));
+            return ControlFlow::Continue(());
         }
 
         if self.keys.is_empty() {
-            let meta = ShardMetaKey::load_latest(reader.read, reader.prefix)?;
-            if meta.is_none_or(|meta| meta.feature_level < since) {
-                self.read_bytes = 0;
-                return Ok(ControlFlow::Continue(()));
-            }
             self.keys
                 .push((Bytes::copy_from_slice(key), as_deleted(set)));
         }
         self.more = true;
-        Ok(ControlFlow::Break(()))
+        ControlFlow::Break(())
     }
 
     fn into_result(self) -> ReadResult {
@@ -144,7 +132,7 @@ impl ShardScan<'_> {
             page.read_bytes += stored.len() + record.len();
             if !set.has_live() || self.is_hidden(VersionKey::user_key(stored)?) {
                 let key = VersionKey::user_key(stored)?;
-                return page.skip_key(reader, key, &set, FeatureLevel::BOUNDED_PAGES);
+                return Ok(page.skip_key(key, &set));
             }
             // A map's subkeys are read even in a keys-only scan, so they count toward the byte
             // limit.
@@ -174,7 +162,7 @@ impl ShardScan<'_> {
                     if dir_of(key, within) == Some(key) {
                         return Ok(ControlFlow::Continue(()));
                     }
-                    return page.skip_key(reader, key, &set, FeatureLevel::BOUNDED_DIRECTORIES);
+                    return Ok(page.skip_key(key, &set));
                 }
                 // All data that is read counts toward the byte limit, even if it is not returned.
                 page.bytes += record.len() + map_bytes(&set);

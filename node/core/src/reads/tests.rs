@@ -478,7 +478,7 @@ fn pages_of_a_digest_add_up_to_the_whole_shard() {
 }
 
 #[test]
-fn page_ends_among_deleted_keys_once_every_node_understands_that() {
+fn page_ends_among_deleted_keys() {
     let keys = (0..PAGE_READ_BYTES_MAX / 1000).map(|number| format!("{number:01000}"));
     let writes: Vec<_> = keys
         .flat_map(|key| [put(&key), delete(&key)])
@@ -487,12 +487,10 @@ fn page_ends_among_deleted_keys_once_every_node_understands_that() {
     let page = |engine: &MemoryEngine, from: &str| scan(engine, from, None, 10, ScanFilter::Live);
     let last_page = (vec!["live".to_owned()], false);
 
-    let upgraded = engine_at_level(&writes, None, Some(FeatureLevel::BOUNDED_PAGES));
-    let (cursor, more) = page(&upgraded, "");
+    let engine = engine(&writes);
+    let (cursor, more) = page(&engine, "");
     assert!(more && cursor.len() == 1);
-    assert_eq!(page(&upgraded, &cursor[0]), last_page);
-
-    assert_eq!(page(&engine(&writes), ""), last_page);
+    assert_eq!(page(&engine, &cursor[0]), last_page);
 }
 
 /// Returns a shard with more deleted keys in the directory `d/` than one page reads, and one live key.
@@ -500,7 +498,7 @@ fn directory_of_deleted_keys() -> MemoryEngine {
     let keys = (0..PAGE_READ_BYTES_MAX / 1000).map(|number| format!("d/{number:01000}"));
     let writes = keys.flat_map(|key| [put(&key), delete(&key)]);
     let writes: Vec<_> = writes.chain([put("d/live")]).collect();
-    engine_at_level(&writes, None, Some(FeatureLevel::BOUNDED_DIRECTORIES))
+    engine(&writes)
 }
 
 #[test]

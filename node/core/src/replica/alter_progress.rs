@@ -8,7 +8,6 @@ use std::collections::BTreeSet;
 
 use meridian_causal::{VersionVector, ZoneId};
 
-use crate::catalog::feature_level::FeatureLevel;
 use crate::catalog::replication_peers::overlapping_groups;
 use crate::catalog::{GroupReport, Keyspace, KeyspaceReplacement};
 use crate::consensus::{Group, Proposer};
@@ -178,9 +177,7 @@ impl AlterProgress {
             .catalog
             .copies
             .incomplete_zones_of(id.keyspace, id.shard);
-        if node.catalog.level >= FeatureLevel::RETAINED_COPIES
-            && !recorded.eq(lagging.iter().copied())
-        {
+        if !recorded.eq(lagging.iter().copied()) {
             return Some(GroupReport::LaggingZones(lagging));
         }
         lagging.is_empty().then_some(GroupReport::NearlyCaughtUp)
@@ -251,9 +248,7 @@ fn advance_seal(
         return Some(GroupReport::LastWriteMade { round, received });
     }
     let keeps_leases = node.catalog.keeps_leases(keyspace, proposer.id().zone);
-    if keeps_leases && shard.meta().feature_level < FeatureLevel::HANDOVER {
-        return None;
-    }
+
     // After a failed read the group is not reported as sealed, and the next tick reads again.
     let final_vector = shard.final_vector(&*node.engine, keeps_leases);
     let final_vector = node.ok_or_report(final_vector).flatten();
@@ -278,8 +273,7 @@ fn advance_seal(
 fn enqueue_promotion_base(proposer: &mut Proposer<'_>, node: &NodeContext, base: VersionVector) {
     let op_id_time = node.op_id_time();
     let is_ahead = op_id_time.stamp_ms > node.now.wall_ms.saturating_add(CLOCK_TOLERANCE_MS);
-    let needs_floor = is_ahead && node.catalog.level >= FeatureLevel::AGREED_TIME;
-    if !needs_floor || proposer.mark_op_ids_lost(op_id_time) {
+    if !is_ahead || proposer.mark_op_ids_lost(op_id_time) {
         proposer.enqueue(Op::SetPromotionBase { base });
     }
 }

@@ -9,7 +9,6 @@ use az::SaturatingAs;
 use super::Replica;
 use super::catch_up_space::used_bytes;
 use crate::catalog::Catalog;
-use crate::catalog::feature_level::FeatureLevel;
 use crate::catalog::zone_copies::Fill;
 use crate::ids::GroupId;
 use crate::limits::{REST_MS_MAX, RESTING_TICKS_PER_S};
@@ -122,10 +121,8 @@ impl Replica {
         })
     }
 
-    /// Below the level of pulses, other zones drop a subscription that is not renewed.
     fn needs_short_rests(&self, node: &NodeContext) -> bool {
-        node.catalog.level < FeatureLevel::PULSES
-            || (self.group.is_leader() && node.now.mono_ns < self.rest.settled_ns)
+        (self.group.is_leader() && node.now.mono_ns < self.rest.settled_ns)
             || self.staleness.needs_frequent_probes(&self.group)
     }
 

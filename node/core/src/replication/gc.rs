@@ -15,7 +15,6 @@ use super::outbox_limit::OutboxOverflow;
 use super::peer_vectors::PeerVectors;
 use super::sender::EffectSender;
 use crate::catalog::conflict_policy::ConflictPolicy;
-use crate::catalog::feature_level::FeatureLevel;
 use crate::catalog::replication_peers::{
     other_zone_groups, overlapping_groups, peer_groups, source_keyspace, target_groups,
 };
@@ -230,10 +229,7 @@ impl GarbageCollector {
         let ConflictPolicy::Newest { keep_ms } = meta.conflict_policy else {
             return false;
         };
-        if meta.conflicts == 0
-            || !context.is_clock_certain
-            || meta.feature_level < FeatureLevel::AGREED_TIME
-        {
+        if meta.conflicts == 0 || !context.is_clock_certain {
             return false;
         }
         let scan = LoserScanParams {
@@ -415,18 +411,16 @@ fn trim_op(
     let meta = group.shard()?.meta();
     let incarnation = meta.incarnation;
 
-    if meta.feature_level >= FeatureLevel::TRIMMED_WRITES {
-        let reader = BacklogReader::load(context.engine, meta, group.id.into());
-        let reader = context.out.ok_or_report(reader)?;
-        let peers = other_zone_groups(context.catalog, group.id)
-            .map(|other| known.position(other.incarnation, incarnation));
-        if let Some(first_missing) = reader.positions_to_store(peers, through.get(incarnation)) {
-            return Some(Op::TrimOutboxKeepingTimes(Box::new(TrimOutboxOp {
-                through,
-                incarnation,
-                first_missing,
-            })));
-        }
+    let reader = BacklogReader::load(context.engine, meta, group.id.into());
+    let reader = context.out.ok_or_report(reader)?;
+    let peers = other_zone_groups(context.catalog, group.id)
+        .map(|other| known.position(other.incarnation, incarnation));
+    if let Some(first_missing) = reader.positions_to_store(peers, through.get(incarnation)) {
+        return Some(Op::TrimOutboxKeepingTimes(Box::new(TrimOutboxOp {
+            through,
+            incarnation,
+            first_missing,
+        })));
     }
 
     (!through.is_empty()).then_some(Op::TrimOutbox { through })

@@ -6,7 +6,6 @@ use meridian_storage::Read;
 
 use super::ReplicationContext;
 use crate::catalog::Catalog;
-use crate::catalog::feature_level::FeatureLevel;
 use crate::config::CoreConfig;
 use crate::consensus::Group;
 use crate::error::Error;
@@ -129,7 +128,7 @@ impl HistoryRetention {
         read: &dyn Read,
         meta: &ShardMeta,
     ) -> Result<bool, Error> {
-        if meta.changes_floor == 0 || meta.feature_level < FeatureLevel::CHANGE_FEED {
+        if meta.changes_floor == 0 {
             return Ok(false);
         }
 

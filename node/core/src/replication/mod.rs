@@ -70,7 +70,6 @@ use crate::api::peer_message::ReplicationMessage;
 use crate::api::restart_reason::RestartReason;
 use crate::api::write::Effect;
 use crate::catalog::Catalog;
-use crate::catalog::feature_level::FeatureLevel;
 use crate::catalog::replication_peers::{find_peer, overlapping_groups};
 use crate::consensus::group_events::AppliedCommand;
 use crate::consensus::{Group, Proposer};
@@ -145,7 +144,6 @@ impl Replicator {
         let old = std::mem::take(self);
         self.known = old.known;
         self.sender.views = old.sender.views;
-        self.sender.views.retain(|_, view| view.outlasts_leader);
     }
 
     /// Handles proposals that Raft rejected: the replicated writes in them must be requested again.
@@ -277,9 +275,7 @@ impl Replicator {
             is_idle = *received == own.received;
         }
 
-        let is_lasting = is_idle
-            && from.keyspace == proposer.id().keyspace
-            && context.catalog.level >= FeatureLevel::PULSES;
+        let is_lasting = is_idle && from.keyspace == proposer.id().keyspace;
         self.receiver.record_arrival(from, is_lasting, context.now);
         if !is_idle {
             proposer.wake();

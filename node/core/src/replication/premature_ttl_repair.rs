@@ -13,7 +13,6 @@
 
 use super::ReplicationContext;
 use super::receiver::EffectReceiver;
-use crate::catalog::feature_level::FeatureLevel;
 use crate::catalog::replication_peers::repair_sources;
 use crate::consensus::Group;
 use crate::ids::ReplicationEndpoint;
@@ -43,7 +42,7 @@ impl EarlyExpiryRepair {
         receiver: &EffectReceiver,
         context: &ReplicationContext<'_>,
     ) -> Option<ReplicationEndpoint> {
-        if !context.is_clock_certain || !can_revive_versions(group) {
+        if !context.is_clock_certain {
             return None;
         }
         let now = context.now;
@@ -61,12 +60,4 @@ impl EarlyExpiryRepair {
         let reachable = pending.find(|side| receiver.is_reachable(**side, now));
         reachable.copied()
     }
-}
-
-/// Returns whether this group's feature level lets anti-entropy restore a version that expired
-/// here, but is still live by the cluster's agreed wall-clock time.
-pub(super) fn can_revive_versions(group: &Group) -> bool {
-    group
-        .shard()
-        .is_some_and(|shard| shard.meta().feature_level >= FeatureLevel::EARLY_EXPIRY_REPAIR)
 }

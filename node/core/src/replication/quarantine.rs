@@ -20,7 +20,6 @@ use meridian_causal::{CausalContext, Incarnation, VersionVector};
 use super::{InboundMessage, ReplicationContext};
 use crate::api::inputs_outputs::OperatorNotice;
 use crate::api::peer_message::ReplicationMessage;
-use crate::catalog::feature_level::FeatureLevel;
 use crate::catalog::replication_peers::other_zone_groups;
 use crate::consensus::{Group, Proposer};
 use crate::log::command::Op;
@@ -119,7 +118,7 @@ fn advance_quarantine(proposer: &mut Proposer<'_>, context: &ReplicationContext<
         return;
     };
     let (own, is_logged) = (meta.incarnation, meta.quarantined.is_some());
-    let is_old_level = meta.feature_level < FeatureLevel::AGREED_TIME;
+
     let adoptable = in_catalog.filter(|in_catalog| meta.can_become(*in_catalog));
     let is_stale =
         in_catalog.is_none_or(|in_catalog| meta.former_incarnations.contains(&in_catalog));
@@ -132,7 +131,7 @@ fn advance_quarantine(proposer: &mut Proposer<'_>, context: &ReplicationContext<
     if let Some(new) = adoptable {
         // Clients may retry operations that took effect after the copy was made, so raise the op id
         // floor first.
-        if proposer.mark_op_ids_lost(context.stamped) || is_old_level {
+        if proposer.mark_op_ids_lost(context.stamped) {
             proposer.enqueue(Op::TakeIncarnation { old: own, new });
         }
     } else {

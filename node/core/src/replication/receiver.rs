@@ -12,7 +12,6 @@ use super::region_gateway::gateway_for;
 use crate::api::peer_message::ReplicationMessage;
 use crate::api::write::Effect;
 use crate::catalog::GroupRecord;
-use crate::catalog::feature_level::FeatureLevel;
 use crate::catalog::replication_peers::{find_peer, source_groups};
 use crate::consensus::{Group, Proposer};
 use crate::ids::{GroupId, NodeId, ReplicationEndpoint};
@@ -571,14 +570,13 @@ fn may_ignore_while_down(
 ) -> bool {
     let own = group.shard().map(|shard| &shard.meta().received);
     let keyspace = context.catalog.keyspaces.get(&group.id.keyspace);
-    let has_all = match (known.get(peer.incarnation), own) {
+    match (known.get(peer.incarnation), own) {
         (Some(theirs), Some(own)) => theirs.includes(own),
         (None, Some(own)) => {
             own.is_empty() || keyspace.is_some_and(|found| found.policy.max_lag_ms.is_none())
         }
         (_, None) => false,
-    };
-    has_all && context.catalog.level >= FeatureLevel::PULSES
+    }
 }
 
 /// Returns a fingerprint of all version vectors that this group reports when it subscribes to a

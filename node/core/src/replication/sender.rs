@@ -72,8 +72,6 @@ pub(super) struct AntiEntropyView {
     pub(super) used_at: Now,
     /// Whether the last response of the anti-entropy round has been sent.
     pub(super) is_finished: bool,
-    /// Whether the view stays open when this replica loses the leadership.
-    pub(super) outlasts_leader: bool,
 }
 
 /// The sender's state for one subscribed peer.

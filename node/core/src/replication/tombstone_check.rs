@@ -10,7 +10,6 @@ use meridian_causal::{Dot, VersionVector};
 use super::ReplicationContext;
 use super::receiver::EffectReceiver;
 use crate::api::peer_message::ReplicationMessage;
-use crate::catalog::feature_level::FeatureLevel;
 use crate::catalog::replication_peers::other_zone_groups;
 use crate::catalog::{Catalog, Keyspace};
 use crate::consensus::{Group, Proposer};
@@ -82,9 +81,8 @@ pub(super) fn handle_page(
 
 /// A group that is still being filled may lack tombstones that no zone has dropped.
 fn takes_part(group: &Group, catalog: &Catalog) -> bool {
-    let level = group.shard().map(|shard| shard.meta().feature_level);
     let keyspace = catalog.keyspaces.get(&group.id.keyspace);
-    level >= Some(FeatureLevel::TOMBSTONE_CHECK)
+    group.shard().is_some()
         && keyspace.is_some_and(Keyspace::is_open)
         && !group.disk_lost
         && !group.log().is_installing()

@@ -449,8 +449,8 @@ fn propose_prepare(
     otherwise_parts: Option<u16>,
 ) {
     let actions = prepare.part.then.iter().chain(&prepare.part.otherwise);
-    let own = Some(&prepare.part).filter(|_| !size_quota::is_checked_by_coordinator(node));
-    if let Err(error) = admit_transaction(proposer.group(), node, actions, own) {
+    // The coordinator has checked the quota for all parts together.
+    if let Err(error) = admit_transaction(proposer.group(), node, actions, None) {
         return tracker.respond(routed.origin, Err(error));
     }
     let reason = WaitReason::Write(proposer.id(), prepare.op_id, 1);

@@ -15,6 +15,7 @@ use crate::consensus::{Group, Proposer, RequestPath};
 use crate::core::Core;
 use crate::error::Error;
 use crate::ids::{GroupId, NodeId, RequestId};
+use crate::membership::floor;
 use crate::node_context::NodeContext;
 use crate::replica::Replica;
 use crate::requests::{validate_write, zone_acks};
@@ -29,7 +30,8 @@ impl Core {
             origin,
             deadline_ns,
         } = from;
-        if !self.members.can_accept(&self.node, origin, &request.body) {
+        let is_too_old = self.node.is_below_floor() && !floor::serves(&request.body);
+        if is_too_old || !self.members.can_accept(&self.node, origin, &request.body) {
             return self.tracker.respond(origin, Err(Error::NotAdmitted));
         }
 

@@ -10,7 +10,6 @@ use crate::api::growth::{Growth, PartGrowth};
 use crate::api::request::Write;
 use crate::api::transaction::{TransactionAction, TransactionPart};
 use crate::api::write::WriteIntent;
-use crate::catalog::feature_level::FeatureLevel;
 use crate::consensus::Group;
 use crate::error::Error;
 use crate::ids::GroupId;
@@ -54,12 +53,6 @@ pub(crate) fn check_part(
     )
 }
 
-/// Returns whether the coordinator of a transaction over several shards checks it as a whole. Otherwise each shard
-/// checks its own part.
-pub(crate) fn is_checked_by_coordinator(node: &NodeContext) -> bool {
-    node.catalog.level >= FeatureLevel::VISIBLE_BYTES
-}
-
 /// Returns whether the coordinator must measure the `parts` of a transaction before it prepares them.
 pub(crate) fn needs_measuring<'a>(
     node: &NodeContext,
@@ -67,9 +60,7 @@ pub(crate) fn needs_measuring<'a>(
     parts: impl Iterator<Item = &'a TransactionPart>,
 ) -> bool {
     let mut actions = parts.flat_map(|part| part.then.iter().chain(&part.otherwise));
-    is_checked_by_coordinator(node)
-        && exceeded_quota(node, anchor).is_some()
-        && !actions.all(never_grows)
+    exceeded_quota(node, anchor).is_some() && !actions.all(never_grows)
 }
 
 /// Returns the effect that `part` would have on the state that the group has applied.

@@ -7,7 +7,6 @@
 use crate::api::node_condition::NodeCondition;
 use crate::api::request::{Read, Request, ShardRequest, WriteKind};
 use crate::api::request_origin::RequestOrigin;
-use crate::catalog::feature_level::FeatureLevel;
 use crate::ids::{GroupId, NodeId};
 use crate::node_context::NodeContext;
 use crate::tracker::RequestTracker;
@@ -20,7 +19,6 @@ impl NodeContext {
     /// Returns whether a follower of `group` may be able to complete `request`.
     pub(super) fn has_fast_path(&self, group: GroupId, request: &Request) -> bool {
         group.spans_zones()
-            && self.catalog.level >= FeatureLevel::WAN
             && (matches!(
                 request,
                 Request::Shard(

@@ -2,8 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use az::SaturatingAs;
-
 use crate::api::growth::PartGrowth;
 use crate::api::internal_requests::{InternalRequest, PrepareRequest};
 use crate::api::request_origin::RequestOrigin;
@@ -25,8 +23,7 @@ pub(crate) struct CoordinatedAttempt {
     pub(super) term: u64,
     pub(super) transaction: Transaction,
     pub(super) parts: BTreeMap<ShardId, TransactionPart>,
-    /// `None` while the cluster is below feature level `WRITTEN_PARTS`.
-    pub(super) written_parts: Option<WrittenParts>,
+    pub(super) written_parts: WrittenParts,
     /// The effects of the parts that have been measured, while a full quota delays the prepare requests.
     pub(super) growths: Option<BTreeMap<ShardId, PartGrowth>>,
     pub(super) votes: BTreeMap<ShardId, PrepareVote>,
@@ -103,23 +100,22 @@ impl CoordinatedAttempt {
             };
         }
 
-        let all_parts = self.parts.len().saturating_as::<u16>();
+        let written = self.written_parts;
         let prepare = PrepareRequest {
             keyspace,
             shard,
             id,
             op_id: self.transaction.op_id,
             anchor: self.anchor.shard,
-            parts: self.written_parts.map_or(all_parts, |written| written.then),
+            parts: written.then,
             part,
             reject_on_mismatch: self.has_no_else_branch(),
         };
 
-        match self.written_parts {
-            Some(written) if written.otherwise != written.then && prepare.part.writes_in(false) => {
-                InternalRequest::PrepareBranches(prepare, written.otherwise)
-            }
-            Some(_) | None => InternalRequest::Prepare(prepare),
+        if written.otherwise != written.then && prepare.part.writes_in(false) {
+            InternalRequest::PrepareBranches(prepare, written.otherwise)
+        } else {
+            InternalRequest::Prepare(prepare)
         }
     }
 

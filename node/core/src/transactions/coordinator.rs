@@ -35,7 +35,6 @@ use crate::api::transaction::{
     ActionResult, Transaction, TransactionId, TransactionPart, TransactionResult, TxnDecision,
     WrittenParts,
 };
-use crate::catalog::feature_level::FeatureLevel;
 use crate::consensus::{Group, RequestPath};
 use crate::core::Core;
 use crate::error::{EffectStatus, Error};
@@ -66,8 +65,7 @@ fn admit_and_split(
     NodeContext::check_transaction(transaction)?;
     let parts = node.split_transaction(transaction)?;
 
-    let is_checked_here = parts.len() == 1 || !size_quota::is_checked_by_coordinator(node);
-    let own = parts.get(&group.id.shard).filter(|_| is_checked_here);
+    let own = parts.get(&group.id.shard).filter(|_| parts.len() == 1);
     let actions = transaction.then.iter().chain(&transaction.otherwise);
     admit_transaction(group, node, actions, own)
         .or_else(|error| group.review_rejection(node, transaction.op_id, error))?;
@@ -193,12 +191,8 @@ impl Core {
         let id = TransactionId::new(routed.group, self.rng.random());
         self.coordinations.by_op_id.insert(op_key, id);
 
-        // The log of a new shard is still below the catalog's level, and is raised before the decision.
-        let shard = self.groups.group(routed.group).and_then(Group::shard);
-        let level = shard.map(|shard| shard.meta().feature_level.max(self.node.catalog.level));
         let coordination = CoordinatedAttempt {
-            written_parts: (level >= Some(FeatureLevel::WRITTEN_PARTS))
-                .then(|| WrittenParts::count(parts.values())),
+            written_parts: WrittenParts::count(parts.values()),
             origins: vec![routed.origin],
             deadline_ns: routed.deadline_ns,
             anchor: routed.group,
@@ -370,12 +364,11 @@ impl Core {
             abort_on_mismatch: attempt.has_no_else_branch(),
             waiter,
         };
-        let op = match attempt.written_parts {
-            Some(written) => {
-                Op::DecideWithReads(Box::new(op), Box::new(attempt.participant_reads()), written)
-            }
-            None => Op::Decide(Box::new(op)),
-        };
+        let op = Op::DecideWithReads(
+            Box::new(op),
+            Box::new(attempt.participant_reads()),
+            attempt.written_parts,
+        );
         self.with_proposer(anchor, |proposer, _, _| {
             proposer.enqueue(op);
         });

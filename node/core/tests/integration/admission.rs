@@ -6,7 +6,7 @@ use meridian_causal::ZoneId;
 use meridian_core::Input;
 use meridian_core::api::node_requests::{NodeAdd, NodeRequest};
 use meridian_core::api::peer_message::{AdmissionMessage, PeerMessage};
-use meridian_core::api::request::{ControlRequest, GroupStatus, LocalRequest, Response};
+use meridian_core::api::request::{GroupStatus, LocalRequest, Response};
 use meridian_core::api::store_validity::{StoreRejection, StoreValidity};
 use meridian_core::catalog::feature_level::VersionAnnouncement;
 use meridian_core::catalog::{Catalog, NodeRecord, Policy};
@@ -19,7 +19,7 @@ use meridian_storage::Read;
 
 const SETTLE_MS: u64 = 10_000;
 
-/// Returns a zone of three nodes at the newest feature level.
+/// Returns a zone of three nodes that are connected.
 fn zone(script: TestScript) -> Cluster {
     let mut cluster = script.bootstrap(3_000, SETTLE_MS);
     for (to, from) in (0..9).map(|pair| (pair / 3, pair % 3)) {
@@ -32,7 +32,6 @@ fn zone(script: TestScript) -> Cluster {
             },
         );
     }
-    cluster.call(0, ControlRequest::UpgradeFinish).unwrap();
     cluster.run(SETTLE_MS);
     cluster
 }

@@ -7,8 +7,7 @@ use bytes::Bytes;
 use meridian_causal::{Content, OpId, ZoneId};
 use meridian_core::api::lease::{LeaseAcquire, LeaseRef};
 use meridian_core::api::request::{
-    AlterAction, ControlRequest, KeyspaceAlter, Query, Read, ReadLevel, Request, Response,
-    ShardRequest, WriteKind,
+    AlterAction, KeyspaceAlter, Query, Read, ReadLevel, Request, Response, ShardRequest, WriteKind,
 };
 use meridian_core::api::transaction::{Transaction, TransactionAction};
 use meridian_core::api::write::WriteIntent;
@@ -46,7 +45,7 @@ fn policy(mode: Mode) -> Policy {
 
 pub(crate) fn cluster(mode: Mode) -> SimulatedZones {
     let mut world = SimulatedZones::with_policy(SHARDS, policy(mode));
-    world.finish_upgrade();
+    world.connect();
     world
 }
 
@@ -286,7 +285,7 @@ fn every_child_of_a_split_has_the_op_ids_of_transactions() {
 #[test]
 fn handover_transfers_all_op_ids_and_leases_across_several_pages() {
     let mut world = SimulatedZones::with_policy(1, policy(Mode::Snapshot));
-    world.finish_upgrade();
+    world.connect();
     let names: Vec<String> = (0..=HANDOVER_LEASE_BYTES_MAX / LEASE_NAME_BYTES_MAX)
         .map(|n| format!("{n:LEASE_NAME_BYTES_MAX$}"))
         .collect();
@@ -436,22 +435,6 @@ fn sealed_group_renews_nothing_and_an_abandoned_round_leaves_no_leases_behind() 
     assert_eq!(world.renew(0, &released), Err(Error::LeaseLost));
 }
 
-#[test]
-fn sealing_round_started_before_the_upgrade_finished_restarts_with_the_handover() {
-    let mut world = SimulatedZones::with_policy(SHARDS, policy(Mode::Async));
-    world.acquire(0, "job", 1).unwrap();
-    world.start_alter(AlterAction::Change(to_mode(Mode::Sync)));
-    world.run_until(|world| world.alter_state().is_some_and(|alter| alter.sealing > 0));
-    let (old, round) = (world.keyspace(0), world.alter_state().unwrap().sealing);
-    world.announce_release();
-    world
-        .request_within(0, Request::Control(ControlRequest::UpgradeFinish), 1_000)
-        .unwrap();
-    assert_ne!(world.alter_state().unwrap().sealing, round);
-    world.run_until(|world| world.keyspace(1) != old);
-    assert_eq!(world.acquire(1, "job", 2), Err(Error::LeaseHeld));
-}
-
 /// Delivers messages one at a time until a node satisfies `predicate`, and returns that node. Ticks
 /// whenever no message is left.
 fn step_until(
@@ -475,7 +458,7 @@ fn step_until(
 #[test]
 fn new_leader_rejects_a_read_if_it_applies_a_seal_after_the_read_arrived() {
     let mut world = SimulatedZones::with_policy(1, policy(Mode::Sync));
-    world.finish_upgrade();
+    world.connect();
     let keyspace = world.keyspace(0);
     world.start_alter(AlterAction::Change(to_mode(Mode::Async)));
     // The leader has committed the `Seal`, and is partitioned before its followers learn of the

@@ -32,7 +32,7 @@ fn cluster(per_zone: usize, mode: Mode) -> SimulatedZones {
         ..Policy::default()
     };
     let mut world = SimulatedZones::with_zone_size(per_zone, 1, policy);
-    world.finish_upgrade();
+    world.connect();
     for key in 0..KEYS {
         world.write(0, &format!("k{key}"), "v").unwrap();
     }

@@ -92,7 +92,7 @@ struct Run {
 impl Run {
     fn new(seed: u64, per_zone: usize) -> Self {
         let mut world = SimulatedZones::with_zone_size(per_zone, 1, Policy::default());
-        world.finish_upgrade();
+        world.connect();
         Self {
             world,
             rng: StdRng::seed_from_u64(seed),

@@ -142,7 +142,7 @@ fn wiped_zone_never_reports_a_key_as_absent_that_other_zones_have() {
 fn two_node_zone_loses_no_data_with_one_disk() {
     for lost in [0, 1] {
         let mut world = SimulatedZones::with_zone_size(2, 1, Policy::default());
-        world.finish_upgrade();
+        world.connect();
         world.isolated = vec![false, false, true, true, true, true];
         world.write(0, "own", "before").unwrap();
         world.replace_disk(lost, MemoryEngine::new());
@@ -170,26 +170,15 @@ fn can_replace_a_disk(world: &SimulatedZones) -> bool {
     is_fully_replicated(&core.catalog(), &reports)
 }
 
-/// The cluster starts at the previous release's feature level, as it does for the hour after an
-/// upgrade or for as long as no operator finishes the upgrade.
 #[test]
-fn two_node_zone_survives_each_disk_replacement_reported_as_safe_at_any_feature_level() {
+fn two_node_zone_survives_each_disk_replacement_reported_as_safe() {
     for lost in [0, 1] {
         let mut world = SimulatedZones::with_zone_size(2, 1, Policy::default());
-        assert!(can_replace_a_disk(&world));
+        world.connect();
         world.isolated = vec![false, false, true, true, true, true];
         world.write(0, "own", "before").unwrap();
         world.isolated.fill(false);
-        world.replace_disk(lost, MemoryEngine::new());
-        world.run(20_000);
-        let read = world.get(lost, "own", ReadLevel::Linearizable);
-        assert_eq!(read.unwrap(), ["before"]);
-        assert!(
-            !can_replace_a_disk(&world),
-            "the other one would be the last"
-        );
-        world.finish_upgrade();
-        for next in [1 - lost, lost] {
+        for next in [lost, 1 - lost, lost] {
             assert!(can_replace_a_disk(&world));
             world.replace_disk(next, MemoryEngine::new());
             world.run(20_000);
@@ -205,7 +194,7 @@ fn two_node_zone_survives_each_disk_replacement_reported_as_safe_at_any_feature_
 fn permanently_lost_node_of_a_two_node_zone_can_be_drained() {
     for lost in [0, 1] {
         let mut world = SimulatedZones::with_zone_size(2, 4, Policy::default());
-        world.finish_upgrade();
+        world.connect();
         world.write(0, "own", "before").unwrap();
         let change = |world: &mut SimulatedZones, action| {
             let changed = world.request(2, Request::from(action));
@@ -228,7 +217,7 @@ fn permanently_lost_node_of_a_two_node_zone_can_be_drained() {
 #[test]
 fn two_node_zone_recovers_all_data_after_losing_both_disks() {
     let mut world = SimulatedZones::with_zone_size(2, 1, Policy::default());
-    world.finish_upgrade();
+    world.connect();
     for n in 0..KEYS {
         world.write(0, &format!("k{n}"), "before").unwrap();
     }
@@ -286,7 +275,7 @@ fn node_with_many_groups_recovers_all_of_them_quickly() {
 /// zone's replication is stalled when the disk is replaced.
 fn lose_disk_with_last_write_in_third_zone() -> SimulatedZones {
     let mut world = cluster_with_keys(Policy::default());
-    world.finish_upgrade();
+    world.connect();
     world.isolated[OTHER] = true;
     world.write(LOST, "last", "acknowledged").unwrap();
     world.run(500);

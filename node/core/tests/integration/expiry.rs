@@ -14,11 +14,9 @@ const HOUR_MS: u64 = 3_600_000;
 
 /// Returns a cluster in which a key with a TTL of one hour expired in two zones after three
 /// seconds, and is still live in the third.
-fn cluster_with_early_expiry(is_upgraded: bool) -> SimulatedZones {
+fn cluster_with_early_expiry() -> SimulatedZones {
     let mut world = SimulatedZones::new(1);
-    if is_upgraded {
-        world.finish_upgrade();
-    }
+    world.connect();
     world.write(0, "forever", "1").unwrap();
     world.write_with_ttl(0, "k", "1", HOUR_MS);
     world.run(1_000);
@@ -34,7 +32,7 @@ fn cluster_with_early_expiry(is_upgraded: bool) -> SimulatedZones {
 
 #[test]
 fn key_expired_early_in_two_zones_is_repaired_from_the_third_and_expires_on_time() {
-    let mut world = cluster_with_early_expiry(true);
+    let mut world = cluster_with_early_expiry();
     world.run(10_000);
     assert_eq!(world.converged_values("k"), ["1"]);
     world.assert_equal_digests();
@@ -46,7 +44,7 @@ fn key_expired_early_in_two_zones_is_repaired_from_the_third_and_expires_on_time
 
 #[test]
 fn early_expiry_is_repaired_after_a_partition_and_a_restart() {
-    let mut world = cluster_with_early_expiry(true);
+    let mut world = cluster_with_early_expiry();
     world.isolated[2] = true;
     world.run(5_000);
     world.restart(0);
@@ -58,7 +56,7 @@ fn early_expiry_is_repaired_after_a_partition_and_a_restart() {
 
 #[test]
 fn key_expired_early_is_not_revived_after_its_expiry_time() {
-    let mut world = cluster_with_early_expiry(true);
+    let mut world = cluster_with_early_expiry();
     world.isolated[2] = true;
     world.now_ms += HOUR_MS;
     world.isolated[2] = false;
@@ -116,22 +114,11 @@ fn injected_bug_removes_expired_records_that_may_be_live_in_another_zone() {
     assert!(record_count(&world, 0) < SESSIONS);
 }
 
-#[test]
-fn early_expiry_is_not_repaired_until_the_upgrade_is_finished() {
-    let mut world = cluster_with_early_expiry(false);
-    world.run(10_000);
-    assert!(!world.siblings(0, "k")[0].is_live());
-    assert!(world.siblings(2, "k")[0].is_live());
-    world.finish_upgrade();
-    world.run(10_000);
-    assert_eq!(world.converged_values("k"), ["1"]);
-}
-
 /// Returns a cluster in which two zones incremented a rate-limit counter. One zone set a TTL on the
 /// counter while the other was isolated.
 fn cluster_with_rate_limit(injected_bugs: InjectedBugs) -> SimulatedZones {
     let mut world = SimulatedZones::new(1);
-    world.finish_upgrade();
+    world.connect();
     world.script.injected_bugs = injected_bugs;
     (0..ZONES).for_each(|node| world.restart(node));
     world.run(5_000);

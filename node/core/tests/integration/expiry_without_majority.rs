@@ -17,7 +17,7 @@ struct Restarted {
 impl Restarted {
     fn new(wall_ahead_ms: u64) -> Self {
         let mut world = SimulatedZones::new(1);
-        world.finish_upgrade();
+        world.connect();
         world.write_with_ttl(0, "short", "1", 5_000);
         world.write_with_ttl(0, "long", "1", 2 * HOUR_MS);
         let stored_ms = world.now().wall_ms;

@@ -74,7 +74,7 @@ fn assert_behind_since(world: &mut SimulatedZones, node: usize, zone: u16, since
 #[test]
 fn lag_of_each_zone_keeps_growing_after_an_overflow_and_a_restart() {
     let mut world = small_cluster(1, Policy::default());
-    world.finish_upgrade();
+    world.connect();
     write_for(&mut world, 0, 1_000);
     world.run(20_000);
 
@@ -101,7 +101,7 @@ fn lag_of_each_zone_keeps_growing_after_an_overflow_and_a_restart() {
 #[test]
 fn lag_returns_to_normal_after_anti_entropy_while_writes_continue() {
     let mut world = small_cluster(1, Policy::default());
-    world.finish_upgrade();
+    world.connect();
     world.isolated[2] = true;
     write_for(&mut world, 0, 10_000);
 
@@ -118,7 +118,7 @@ fn lag_returns_to_normal_after_anti_entropy_while_writes_continue() {
 #[test]
 fn max_lag_is_enforced_after_an_overflow_and_a_leader_change() {
     let mut world = small_cluster(3, bounded());
-    world.finish_upgrade();
+    world.connect();
     write_for(&mut world, 0, 1_000);
     world.isolated[6..].fill(true);
     let since_ms = world.now_ms;
@@ -150,7 +150,7 @@ fn zone_that_lost_its_disk_is_behind_by_the_age_of_the_first_write() {
         ..Policy::default()
     };
     let mut world = small_cluster(1, policy);
-    world.finish_upgrade();
+    world.connect();
     let since_ms = world.now_ms;
     write_for(&mut world, 0, 10_000);
 
@@ -159,23 +159,6 @@ fn zone_that_lost_its_disk_is_behind_by_the_age_of_the_first_write() {
     world.run(15_000);
 
     assert_eq!(lag(&mut world, 0, 3).lag_ms, world.now_ms - since_ms);
-}
-
-#[test]
-fn overflow_before_the_upgrade_makes_the_lag_unknown_and_breaches_the_bound() {
-    let mut world = small_cluster(1, bounded());
-    write_for(&mut world, 0, 1_000);
-    world.isolated[2] = true;
-    for _ in 0..20 {
-        write(&mut world, 0).unwrap();
-    }
-    world.run(2_000);
-
-    assert!(!lag(&mut world, 0, 3).is_reported());
-    assert!(matches!(
-        write(&mut world, 0),
-        Err(Error::RateLimited { .. })
-    ));
 }
 
 #[test]

@@ -567,7 +567,8 @@ fn transfer_leadership(world: &mut LeaseCluster) {
 /// Returns a cluster in which the lease "a" was just granted for 10 s.
 fn cluster_with_long_lease() -> (LeaseCluster, LeaseRef) {
     let mut world = LeaseCluster::new();
-    crate::cores::finish_upgrade(&mut world);
+    crate::cores::announce_release(&mut world);
+    world.run(2_000);
     let acquire = LeaseAcquire {
         ttl_ms: 10_000,
         ..attempt("a", 1, 1, false)

@@ -25,9 +25,9 @@ const OTHER: usize = 1;
 
 type RequestResult = Result<Response, Error>;
 
-fn upgraded_cluster(policy: Policy) -> SimulatedZones {
+fn connected_cluster(policy: Policy) -> SimulatedZones {
     let mut world = SimulatedZones::with_policy(1, policy);
-    world.finish_upgrade();
+    world.connect();
     world
 }
 
@@ -140,7 +140,7 @@ fn counter_value(world: &SimulatedZones, node: usize) -> i64 {
 
 #[test]
 fn increment_from_before_a_disk_loss_is_not_applied_twice() {
-    let mut world = upgraded_cluster(Policy::default());
+    let mut world = connected_cluster(Policy::default());
     let before = build_increment(&world, 1_001);
     assert!(send_write(&mut world, &before).is_ok());
     world.run(2_000);
@@ -172,7 +172,7 @@ fn increment_from_before_a_disk_loss_is_not_applied_twice() {
 
 #[test]
 fn retried_put_from_before_a_disk_loss_does_not_reappear_as_a_sibling() {
-    let mut world = upgraded_cluster(Policy::default());
+    let mut world = connected_cluster(Policy::default());
     let first = build_write(
         &world,
         "k",
@@ -193,7 +193,7 @@ fn retried_put_from_before_a_disk_loss_does_not_reappear_as_a_sibling() {
 
 #[test]
 fn increment_missing_from_an_old_store_copy_is_not_applied_twice() {
-    let mut world = upgraded_cluster(Policy::default());
+    let mut world = connected_cluster(Policy::default());
     world.write(LOST, "k", "old").unwrap();
     world.run(1_000);
     let copy = world.nodes[LOST].engine.durable_copy();
@@ -219,7 +219,7 @@ fn increment_missing_from_an_old_store_copy_is_not_applied_twice() {
 
 #[test]
 fn lock_that_may_still_be_held_is_not_granted_during_the_grace_period() {
-    let mut world = upgraded_cluster(Policy::default());
+    let mut world = connected_cluster(Policy::default());
     lock(&mut world, 1).unwrap();
     world.replace_disk(LOST, MemoryEngine::new());
     run_until_rebuilt(&mut world);
@@ -244,7 +244,7 @@ fn lock_that_may_still_be_held_is_not_granted_during_the_grace_period() {
 
 #[test]
 fn restart_or_second_disk_loss_restarts_the_grace_period() {
-    let mut world = upgraded_cluster(Policy::default());
+    let mut world = connected_cluster(Policy::default());
     lock(&mut world, 1).unwrap();
     world.replace_disk(LOST, MemoryEngine::new());
     run_until_rebuilt(&mut world);
@@ -265,7 +265,7 @@ fn restart_or_second_disk_loss_restarts_the_grace_period() {
 
 #[test]
 fn operator_can_end_the_grace_period() {
-    let mut world = upgraded_cluster(Policy::default());
+    let mut world = connected_cluster(Policy::default());
     lock(&mut world, 1).unwrap();
     world.replace_disk(LOST, MemoryEngine::new());
     run_until_rebuilt(&mut world);
@@ -280,7 +280,7 @@ fn operator_can_end_the_grace_period() {
 
 #[test]
 fn lock_missing_from_an_old_store_copy_is_not_granted_again() {
-    let mut world = upgraded_cluster(Policy::default());
+    let mut world = connected_cluster(Policy::default());
     let copy = world.nodes[LOST].engine.durable_copy();
     lock(&mut world, 1).unwrap();
     world.run(1_000);
@@ -299,7 +299,7 @@ fn lock_missing_from_an_old_store_copy_is_not_granted_again() {
 
 #[test]
 fn lock_in_a_keyspace_missing_from_an_old_store_copy_is_not_granted_again() {
-    let mut world = upgraded_cluster(Policy::default());
+    let mut world = connected_cluster(Policy::default());
     let copy = world.nodes[LOST].engine.durable_copy();
     let keyspace = create_keyspace(&mut world, "since");
     world.run(3_000);
@@ -321,7 +321,7 @@ fn lock_in_a_keyspace_missing_from_an_old_store_copy_is_not_granted_again() {
 #[test]
 fn home_zone_on_an_old_store_copy_rejects_reads_and_leaves_its_mirrors_unchanged() {
     for is_snapshot_in_copy in [true, false] {
-        let mut world = upgraded_cluster(if is_snapshot_in_copy {
+        let mut world = connected_cluster(if is_snapshot_in_copy {
             snapshot_policy()
         } else {
             Policy::default()
@@ -367,7 +367,7 @@ fn create_keyspace(world: &mut SimulatedZones, name: &str) -> KeyspaceId {
 
 #[test]
 fn keyspace_that_never_had_a_lock_has_no_grace_period() {
-    let mut world = upgraded_cluster(Policy::default());
+    let mut world = connected_cluster(Policy::default());
     let before = create_keyspace(&mut world, "before");
     world.run(1_000);
     world.stop(LOST);
@@ -395,7 +395,7 @@ fn keyspace_that_never_had_a_lock_has_no_grace_period() {
 
 #[test]
 fn isolated_zone_still_grants_the_first_lock_of_a_keyspace() {
-    let mut world = upgraded_cluster(Policy::default());
+    let mut world = connected_cluster(Policy::default());
     let keyspace = create_keyspace(&mut world, "cut");
     world.run(1_000);
     world.isolated[LOST] = true;
@@ -433,7 +433,7 @@ fn promote(world: &mut SimulatedZones) {
 
 #[test]
 fn retried_put_from_before_a_promotion_does_not_overwrite_a_later_put() {
-    let mut world = upgraded_cluster(snapshot_policy());
+    let mut world = connected_cluster(snapshot_policy());
     let put = |world: &SimulatedZones, text: &'static str, id| {
         build_write(
             world,
@@ -465,7 +465,7 @@ fn retried_put_from_before_a_promotion_does_not_overwrite_a_later_put() {
 
 #[test]
 fn promoted_zone_does_not_grant_locks_held_in_the_old_home_zone() {
-    let mut world = upgraded_cluster(snapshot_policy());
+    let mut world = connected_cluster(snapshot_policy());
     lock(&mut world, 1).unwrap();
     world.write(LOST, "k", "v").unwrap();
     promote(&mut world);

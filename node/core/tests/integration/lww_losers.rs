@@ -34,9 +34,9 @@ fn create_conflict(world: &mut SimulatedZones, partition_ms: u64) {
     world.isolated[0] = false;
 }
 
-fn upgraded_cluster(injected_bugs: InjectedBugs) -> SimulatedZones {
+fn connected_cluster(injected_bugs: InjectedBugs) -> SimulatedZones {
     let mut world = SimulatedZones::new(1);
-    world.finish_upgrade();
+    world.connect();
     world.script.injected_bugs = injected_bugs;
     (0..ZONES).for_each(|node| world.restart(node));
     world.run(CONVERGE_MS);
@@ -51,7 +51,7 @@ fn assert_loser_kept_then_removed(world: &mut SimulatedZones) {
 }
 
 fn conflict_before_lww(injected_bugs: InjectedBugs) -> SimulatedZones {
-    let mut world = upgraded_cluster(injected_bugs);
+    let mut world = connected_cluster(injected_bugs);
     create_conflict(&mut world, 1_000);
     world.run(3 * KEEP_MS);
     enable_lww(&mut world);
@@ -59,7 +59,7 @@ fn conflict_before_lww(injected_bugs: InjectedBugs) -> SimulatedZones {
 }
 
 fn conflict_after_long_partition(injected_bugs: InjectedBugs) -> SimulatedZones {
-    let mut world = upgraded_cluster(injected_bugs);
+    let mut world = connected_cluster(injected_bugs);
     enable_lww(&mut world);
     create_conflict(&mut world, 3 * KEEP_MS);
     world

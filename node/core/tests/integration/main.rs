@@ -23,6 +23,7 @@ mod disk_full;
 mod disk_loss;
 mod expiry;
 mod expiry_without_majority;
+mod floor;
 mod interrupted_copies;
 mod lag;
 mod leases;

@@ -45,7 +45,7 @@ fn put(world: &mut SimulatedZones, node: usize, name: &'static str) {
 /// Returns a cluster in which every zone has the fields `a` and `b`, and zone 1 no longer replicates its writes.
 fn cluster_with_map(ttl_ms: Option<u64>) -> SimulatedZones {
     let mut world = SimulatedZones::new(1);
-    world.finish_upgrade();
+    world.connect();
     put(&mut world, 0, "a");
     put(&mut world, 0, "b");
     if ttl_ms.is_some() {

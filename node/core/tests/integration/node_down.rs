@@ -28,7 +28,7 @@ const SETTLE_MS: u64 = 8_000;
 
 fn new_cluster(per_zone: usize, policy: Policy) -> SimulatedZones {
     let mut world = SimulatedZones::with_zone_size(per_zone, SHARDS, policy);
-    world.finish_upgrade();
+    world.connect();
     world
 }
 
@@ -304,7 +304,6 @@ const fn is_page_fetch(request: &InternalRequest) -> bool {
 #[test]
 fn cut_on_demand_skips_a_node_that_is_down_but_not_a_zone() {
     let mut world = mirrored_cluster(3);
-    world.await_gathered_leaders();
     let cut_now = |world: &mut SimulatedZones| {
         world.run(SETTLE_MS);
         let (keyspace, request) = (world.keyspace(0), MirrorRequest::CutNow);

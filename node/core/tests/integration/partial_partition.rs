@@ -24,7 +24,7 @@ type DirectedLinks = BTreeSet<(usize, usize)>;
 
 fn new_cluster(policy: Policy) -> SimulatedZones {
     let mut world = SimulatedZones::with_zone_size(PER_ZONE, 4, policy);
-    world.finish_upgrade();
+    world.connect();
     world
 }
 
@@ -200,7 +200,6 @@ fn sync_writes_succeed_beside_a_node_that_is_cut_off_from_its_zone() {
 #[test]
 fn fully_partitioned_zone_stays_isolated_and_keeps_its_leaders() {
     let mut world = new_cluster(policy_for(Mode::Async));
-    world.await_gathered_leaders();
     let before = leaders(&mut world);
     let outbound: DirectedLinks = (1..ZONES)
         .flat_map(|zone| links_to_zone(nodes_of(0), zone))
@@ -250,7 +249,6 @@ fn third_zone_relays_between_two_partitioned_zones() {
 #[test]
 fn flapping_link_neither_moves_leaders_nor_stalls_replication() {
     let mut world = new_cluster(policy_for(Mode::Async));
-    world.await_gathered_leaders();
     let before = leaders(&mut world);
     let outbound: DirectedLinks = (1..ZONES)
         .flat_map(|zone| links_to_zone([0], zone))

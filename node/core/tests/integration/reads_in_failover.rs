@@ -15,7 +15,7 @@ const TIMEOUT_MS: u64 = 2_500;
 
 fn cluster(shards: u16, policy: Policy) -> SimulatedZones {
     let mut world = SimulatedZones::with_zone_size(3, shards, policy);
-    world.finish_upgrade();
+    world.connect();
     world
 }
 

@@ -13,7 +13,7 @@ use crate::three_zones::SimulatedZones;
 /// Returns a cluster whose first zone has applied the returned write, and then run out of space.
 fn full_after_write(skips_check: BugSwitch) -> (SimulatedZones, Write) {
     let mut world = SimulatedZones::new(1);
-    world.finish_upgrade();
+    world.connect();
     world.script.injected_bugs.reject_without_op_id_check = skips_check;
     world.restart(0);
     world.run(5_000);
@@ -53,17 +53,4 @@ fn injected_bug_reports_no_effect_for_an_applied_write() {
     let (mut world, write) = full_after_write(BugSwitch::ON);
 
     assert_eq!(world.send_write(0, write), Err(Error::DiskFull));
-}
-
-/// A node may restart with a catalog from before the upgrade, and then receive the retry of an applied write.
-#[test]
-fn node_that_has_not_seen_the_end_of_an_upgrade_denies_no_earlier_attempt() {
-    let mut world = SimulatedZones::new(1);
-    crate::cores::announce_release(&mut world);
-
-    let write = world.build_write(0, "k", Content::Add(1));
-    let error = world.send_write(0, write).unwrap_err();
-
-    assert!(error.describes_only_attempt(), "{error:?}");
-    assert!(error.to_string().contains("kv upgrade finish"), "{error}");
 }

@@ -142,7 +142,7 @@ fn keyspace_named(world: &SimulatedZones, name: &str) -> Option<KeyspaceId> {
 fn restore_keeps_zone_and_time_of_siblings_and_names_the_keyspace_at_the_end() {
     for mode in [Mode::Async, Mode::Sync] {
         let mut world = SimulatedZones::new(1);
-        world.finish_upgrade();
+        world.connect();
         let id = begin_restore(&mut world, "monday", mode).unwrap();
         let versions = [version("k", Some("one"), 5), version("l", Some("l"), 6)];
         assert_eq!(load_versions(&mut world, id, 1, &versions), [2, 2, 2]);
@@ -188,7 +188,7 @@ fn conflict_policies(
 #[test]
 fn restored_lww_keyspace_has_its_policy_from_the_start_and_keeps_its_losers() {
     let mut world = SimulatedZones::new(1);
-    world.finish_upgrade();
+    world.connect();
     let conflicts = ConflictPolicy::Newest { keep_ms: 10_000 };
     let settings = KeyspaceSettings {
         conflicts: Some(conflicts),
@@ -233,7 +233,7 @@ fn restored_lww_keyspace_has_its_policy_from_the_start_and_keeps_its_losers() {
 #[test]
 fn retry_from_before_the_restore_gets_outcome_unknown() {
     let mut world = SimulatedZones::new(1);
-    world.finish_upgrade();
+    world.connect();
     let id = begin_restore(&mut world, "monday", Mode::Async).unwrap();
     let floor = world.now().wall_ms;
     for node in 0..ZONES {
@@ -262,7 +262,7 @@ fn retry_from_before_the_restore_gets_outcome_unknown() {
 #[test]
 fn restarted_or_abandoned_restore_leaves_no_keyspace_behind() {
     let mut world = SimulatedZones::new(1);
-    world.finish_upgrade();
+    world.connect();
     let first = begin_restore(&mut world, "monday", Mode::Async).unwrap();
     let second = begin_restore(&mut world, "monday", Mode::Async).unwrap();
     let late = send_batch(&mut world, 0, first, 1, 0, vec![], 0);
@@ -282,7 +282,7 @@ fn restarted_or_abandoned_restore_leaves_no_keyspace_behind() {
 #[test]
 fn restore_neither_takes_an_existing_name_nor_changes_a_live_keyspace() {
     let mut world = SimulatedZones::new(1);
-    world.finish_upgrade();
+    world.connect();
     let id = begin_restore(&mut world, "default", Mode::Async).unwrap();
     assert_eq!(
         end_restore(&mut world, id, false),
@@ -305,19 +305,9 @@ fn restore_neither_takes_an_existing_name_nor_changes_a_live_keyspace() {
 }
 
 #[test]
-fn restore_is_rejected_below_its_feature_level() {
-    let mut world = SimulatedZones::new(1);
-    let rejected = begin_restore(&mut world, "monday", Mode::Async);
-    assert!(
-        matches!(rejected, Err(Error::NodesBehind { .. })),
-        "{rejected:?}"
-    );
-}
-
-#[test]
 fn restore_pauses_while_any_replica_is_short_of_space() {
     let mut world = SimulatedZones::new(1);
-    world.finish_upgrade();
+    world.connect();
     let keyspace = begin_restore(&mut world, "copy", Mode::Sync).unwrap();
     let send = |world: &mut SimulatedZones| {
         send_batch(
@@ -363,7 +353,7 @@ fn fencing_token(world: &mut SimulatedZones, keyspace: KeyspaceId) -> u64 {
 #[test]
 fn fencing_tokens_keep_increasing_through_restores_under_one_name() {
     let mut world = SimulatedZones::new(1);
-    world.finish_upgrade();
+    world.connect();
     let mut tokens = vec![fencing_token(&mut world, KeyspaceId::DEFAULT)];
 
     for _ in 0..2 {
@@ -383,7 +373,7 @@ fn fencing_tokens_keep_increasing_through_restores_under_one_name() {
 #[test]
 fn first_import_issues_the_fencing_tokens_of_a_new_keyspace() {
     let mut world = SimulatedZones::new(1);
-    world.finish_upgrade();
+    world.connect();
     let mut create = keyspace_spec("imported", Mode::Async);
     create.policy.epoch = u64::MAX;
     let response = world.request(0, KeyspaceChange::restore(create).into());
@@ -405,7 +395,7 @@ fn first_import_issues_the_fencing_tokens_of_a_new_keyspace() {
 #[test]
 fn restore_with_an_epoch_beyond_the_range_of_fencing_tokens_is_rejected() {
     let mut world = SimulatedZones::new(1);
-    world.finish_upgrade();
+    world.connect();
     let mut create = keyspace_spec("copy", Mode::Async);
     create.policy.epoch = u16::MAX.into();
 
@@ -448,7 +438,7 @@ fn send_page(
 #[test]
 fn sorted_stream_is_stored_without_gaps_and_is_readable_after_a_flush() {
     let mut world = SimulatedZones::new(1);
-    world.finish_upgrade();
+    world.connect();
     let keyspace = begin_restore(&mut world, "restored", Mode::Async).unwrap();
 
     assert_eq!(send_page(&mut world, keyspace, 1, &["a", "b"]), (2, 0));
@@ -466,7 +456,7 @@ fn sorted_stream_is_stored_without_gaps_and_is_readable_after_a_flush() {
 #[test]
 fn sorted_stream_that_repeats_a_key_or_meets_an_existing_one_counts_it_once() {
     let mut world = SimulatedZones::new(1);
-    world.finish_upgrade();
+    world.connect();
     let keyspace = begin_restore(&mut world, "restored", Mode::Async).unwrap();
     load_versions(&mut world, keyspace, 1, &[version("k", Some("other"), 9)]);
 

@@ -25,7 +25,7 @@ const RETIRED_MARKER: u64 = 1 << 48;
 
 fn healthy_cluster() -> SimulatedZones {
     let mut world = SimulatedZones::new(1);
-    world.finish_upgrade();
+    world.connect();
     world
 }
 

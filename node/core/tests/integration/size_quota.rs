@@ -29,7 +29,7 @@ type Writes = Vec<(String, Content)>;
 
 fn cluster(conflicts: Option<ConflictPolicy>) -> SimulatedZones {
     let mut world = SimulatedZones::new(2);
-    world.finish_upgrade();
+    world.connect();
     let quota = QuotaChange::KeyspaceSize {
         name: "default".to_owned(),
         max_bytes: Some(QUOTA_BYTES),

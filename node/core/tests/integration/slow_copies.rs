@@ -43,7 +43,7 @@ fn mirrored() -> Policy {
 
 pub(crate) fn with_policy_and_keys(policy: Policy, per_zone: usize, keys: usize) -> SimulatedZones {
     let mut world = SimulatedZones::with_zone_size(per_zone, 1, policy);
-    world.finish_upgrade();
+    world.connect();
     for key in 0..keys {
         world.write(0, &format!("k{key}"), "v").unwrap();
     }
@@ -153,7 +153,7 @@ fn retry_of_an_overwritten_put_is_recognized_after_a_slow_copy_from_a_mirror() {
     let policy = mirrored();
     let interval_ms = policy.interval_ms;
     let mut world = SimulatedZones::with_policy(1, policy);
-    world.finish_upgrade();
+    world.connect();
     let first = overwritten_put(&mut world);
     world.run(interval_ms + 5_000);
 

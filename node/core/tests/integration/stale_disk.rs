@@ -4,13 +4,10 @@
 //! The cores use in-memory engines and simulated time, and messages are delivered without delay.
 
 use meridian_causal::ZoneId;
-use meridian_core::api::peer_message::{AdmissionMessage, PeerMessage};
+use meridian_core::Error;
 use meridian_core::api::request::ReadLevel;
 use meridian_core::api::store_validity::{StoreRejection, StoreValidity};
 use meridian_core::catalog::{Mode, Policy};
-use meridian_core::ids::NodeId;
-use meridian_core::scripted::Envelope;
-use meridian_core::{Error, Input};
 use meridian_storage::MemoryEngine;
 
 use crate::three_zones::{SimulatedZones, TICK_MS};
@@ -155,37 +152,6 @@ fn nodes_that_restart_together_validate_each_others_stores() {
     (0..9).for_each(|node| world.restart(node));
     world.run(TICK_MS);
     assert_eq!(store_validity(&world), StoreValidity::Valid);
-}
-
-/// When a node starts from a replaced disk, a peer that runs the previous release does not report
-/// which store is registered for the node, only that it is not the node's original store.
-#[test]
-fn stale_disk_is_detected_from_a_response_of_the_previous_release() {
-    let (mut world, old) = cluster_with_replaced_disk(1);
-    world.replace_disk(0, old);
-    world.now_ms += TICK_MS;
-    world.input(0, Input::Tick);
-    let store = |message: PeerMessage| {
-        if let PeerMessage::Admission(AdmissionMessage::Hello { store, .. }) = message {
-            Some(store)
-        } else {
-            None
-        }
-    };
-    let sent = std::mem::take(&mut world.messages).into_iter();
-    let mut stores = sent.filter_map(|Envelope { message, .. }| store(message));
-    let response = AdmissionMessage::HelloResponse {
-        run: 0,
-        earlier_progress: 0,
-        store: stores.next().unwrap(),
-        on_record: 0,
-        admitted: None,
-        replaced_by: None,
-    };
-    let message = PeerMessage::Admission(response);
-    let from = NodeId(2);
-    world.input(0, Input::Peer { from, message });
-    assert_eq!(store_validity(&world), REJECTED);
 }
 
 #[test]

@@ -15,9 +15,9 @@ const WIPED: usize = 2;
 
 const REPAIR_MS: u64 = 5 * TOMBSTONE_CHECK_INTERVAL_MS;
 
-fn upgraded_cluster() -> SimulatedZones {
+fn connected_cluster() -> SimulatedZones {
     let mut world = SimulatedZones::new(1);
-    world.finish_upgrade();
+    world.connect();
     world
 }
 
@@ -83,7 +83,7 @@ fn repair(world: &mut SimulatedZones) {
 
 #[test]
 fn stranded_tombstone_is_removed_after_lost_messages_and_restarts() {
-    let mut world = upgraded_cluster();
+    let mut world = connected_cluster();
     strand(&mut world, value(), Content::Tombstone);
     (0..ZONES).for_each(|node| world.restart(node));
 
@@ -93,7 +93,7 @@ fn stranded_tombstone_is_removed_after_lost_messages_and_restarts() {
 
 #[test]
 fn stranded_tombstone_of_a_map_field_is_removed() {
-    let mut world = upgraded_cluster();
+    let mut world = connected_cluster();
     strand(
         &mut world,
         field(FieldChange::Put("v".into())),
@@ -106,7 +106,7 @@ fn stranded_tombstone_of_a_map_field_is_removed() {
 
 #[test]
 fn stranded_tombstone_of_a_counter_is_removed() {
-    let mut world = upgraded_cluster();
+    let mut world = connected_cluster();
     strand(&mut world, Content::Add(1), Content::Tombstone);
 
     repair(&mut world);
@@ -115,7 +115,7 @@ fn stranded_tombstone_of_a_counter_is_removed() {
 
 #[test]
 fn delete_conflicts_that_all_zones_have_stay_and_do_not_block_the_repair() {
-    let mut world = upgraded_cluster();
+    let mut world = connected_cluster();
     let keys: Vec<_> = (0..=TOMBSTONE_CHECK_KEYS_MAX)
         .map(|n| format!("a{n}"))
         .collect();
@@ -132,14 +132,4 @@ fn delete_conflicts_that_all_zones_have_stay_and_do_not_block_the_repair() {
     for key in &keys {
         assert_eq!(world.converged_values(key), ["", "v"]);
     }
-}
-
-#[test]
-fn tombstones_are_not_compared_until_the_upgrade_is_finished() {
-    let mut world = SimulatedZones::new(1);
-    strand(&mut world, value(), Content::Tombstone);
-
-    world.script.delay_if = None;
-    world.run(REPAIR_MS);
-    assert!(!world.has_equal_digests());
 }

@@ -12,7 +12,7 @@ const MINUTE_MS: u64 = 60_000;
 /// Returns a cluster whose zones all have the key `session`, and whose first zone is isolated.
 fn partitioned(value: &str, ttl_ms: u64, injected_bugs: InjectedBugs) -> SimulatedZones {
     let mut world = SimulatedZones::new(1);
-    world.finish_upgrade();
+    world.connect();
     world.script.injected_bugs = injected_bugs;
     (0..ZONES).for_each(|node| world.restart(node));
     world.run(5_000);

@@ -31,7 +31,6 @@ use std::time::{Duration, Instant};
 
 use az::SaturatingAs;
 use bytes::Bytes;
-use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_node_server::access::Permissions;
 use meridian_node_server::api_error::ApiError;
 use meridian_node_server::limits::BATCH_OPERATIONS_MAX;
@@ -119,14 +118,9 @@ impl<'a> KeyspaceClient<'a> {
             })
     }
 
-    /// Returns whether the cluster's feature level is at least `level`.
-    pub(super) fn has_feature_level(&self, level: FeatureLevel) -> bool {
-        self.service.calls.cluster.catalog().level >= level
-    }
-
     /// Returns whether a transaction can read from this zone's replica, and validate that at its commit.
     pub(super) fn has_tentative_reads(&self) -> bool {
-        self.service.is_sync(self.keyspace) && self.has_feature_level(FeatureLevel::TENTATIVE_READS)
+        self.service.is_sync(self.keyspace)
     }
 
     pub(super) const fn timeout(&self) -> Duration {

@@ -9,7 +9,6 @@
 use std::time::{Duration, Instant};
 
 use az::SaturatingAs;
-use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_core::error::Error;
 use meridian_node_server::limits::DEADLINE_MAX;
 use meridian_node_server::service::{CallContext, ShardOp, WireResponse};
@@ -117,10 +116,6 @@ impl KeyspaceClient<'_> {
         min_zones: usize,
         timeout: Duration,
     ) -> Result<usize, Reply> {
-        if !self.has_feature_level(FeatureLevel::TRANSACTION_LEVELS) {
-            return Ok(self.wait_for_zero_lag(min_zones, timeout).await);
-        }
-
         let (zones, deadline) = ((min_zones + 1).saturating_as(), Instant::now() + timeout);
         loop {
             let time_left = deadline.saturating_duration_since(Instant::now());
@@ -141,21 +136,6 @@ impl KeyspaceClient<'_> {
                     ));
                 }
             }
-        }
-    }
-
-    async fn wait_for_zero_lag(&self, min_zones: usize, timeout: Duration) -> usize {
-        let deadline = Instant::now() + timeout;
-        loop {
-            let time_left = deadline.saturating_duration_since(Instant::now());
-            let zones = self
-                .service
-                .caught_up_zones(self.keyspace, time_left.max(LAG_POLL_INTERVAL));
-            let zones = zones.await;
-            if zones >= min_zones || time_left <= LAG_POLL_INTERVAL {
-                return zones;
-            }
-            tokio::time::sleep(LAG_POLL_INTERVAL).await;
         }
     }
 }

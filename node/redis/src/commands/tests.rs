@@ -144,7 +144,7 @@ fn increments_and_ttl_are_committed_as_one_action() {
         ("expire hits 60", Reply::Number(1)),
         ("incr hits", Reply::Number(6)),
     ]);
-    let actions = fixture.overlay.actions(true, None);
+    let actions = fixture.overlay.actions(None);
     let [one] = &actions[..] else {
         panic!("{actions:?}")
     };
@@ -397,18 +397,18 @@ fn only_changed_fields_are_written_and_increments_are_committed_as_adds() {
         ..change_fields_op("h".into(), changes)
     };
     let action = Some(kv::action::Action::ChangeFields(change));
-    assert_eq!(fixture.overlay.actions(true, None), [kv::Action { action }]);
+    assert_eq!(fixture.overlay.actions(None), [kv::Action { action }]);
 }
 
 /// Runs the commands in `lines` as one transaction on an empty database, and returns a description
 /// of each write that its commit would send.
-fn commit_actions(lines: &[&str], may_put_then_add: bool) -> Vec<String> {
+fn commit_actions(lines: &[&str]) -> Vec<String> {
     use meridian_proto::kv::v1::action::Action;
     let mut fixture = CommandFixture::new(&[]);
     for line in lines {
         assert!(!matches!(fixture.run(line), Reply::Error(_)), "{line}");
     }
-    let actions = fixture.overlay.actions(may_put_then_add, None).into_iter();
+    let actions = fixture.overlay.actions(None).into_iter();
     let describe = |action| match action {
         Action::Put(put) => format!("put {}", put.value.escape_ascii()),
         Action::Add(add) => format!("add {}", add.by),
@@ -453,7 +453,7 @@ fn increment_after_a_put_is_committed_as_an_add() {
         ),
         (&["hincrby h n 2", "hincrby h n 2"], &["[Add(4)]"]),
     ] {
-        assert_eq!(commit_actions(lines, true), expected, "{lines:?}");
+        assert_eq!(commit_actions(lines), expected, "{lines:?}");
     }
 }
 
@@ -472,9 +472,8 @@ fn overwritten_or_too_large_increment_is_committed_as_a_put() {
             r#"[Put(b"7")]"#,
         ),
     ] {
-        assert_eq!(commit_actions(lines, true), [expected], "{lines:?}");
+        assert_eq!(commit_actions(lines), [expected], "{lines:?}");
     }
-    assert_eq!(commit_actions(&["set c 0", "incr c"], false), ["put 1"]);
 }
 
 #[test]

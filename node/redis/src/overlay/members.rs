@@ -62,8 +62,7 @@ pub(crate) struct MemberState {
     local: BTreeMap<Bytes, LocalCollection>,
     pub(crate) seed: u64,
     pub(crate) allows_blind_pushes: bool,
-    /// Whether the cluster orders the long members of a sorted set by their content.
-    pub(crate) has_content_order: bool,
+
     /// The lists with blind pushes.
     blind: BTreeSet<Bytes>,
     /// Those of them whose length a reply contains.
@@ -119,7 +118,7 @@ impl MemberState {
         };
         let (local, op) = (
             self.local.entry(key.clone()).or_insert_with(new),
-            ordered_op_from_wire(op, self.has_content_order)?,
+            ordered_op_from_wire(op)?,
         );
         let result = check_ops(std::slice::from_ref(&op)).and_then(|()| local.draft.run(&op));
         Ok(result_to_wire(

@@ -344,15 +344,15 @@ impl TxnOverlay {
     }
 
     /// Returns the writes that commit the buffered changes. A number that was set and then
-    /// incremented is committed as a put followed by an add, or as a put of the sum if
-    /// `may_put_then_add` is false. The writes to `first` precede the others.
-    pub(super) fn actions(&self, may_put_then_add: bool, first: Option<&Bytes>) -> Vec<kv::Action> {
+    /// incremented is committed as a put followed by an add.
+    /// The writes to `first` precede the others.
+    pub(super) fn actions(&self, first: Option<&Bytes>) -> Vec<kv::Action> {
         let leading = first.and_then(|key| self.changes.get_key_value(key));
         let others = self.changes.iter().filter(|(key, _)| Some(*key) != first);
         let actions = leading.into_iter().chain(others).flat_map(|(key, change)| {
             let mut change = change.clone();
-            let add = may_put_then_add.then(|| self.increments.split(key, &mut change));
-            let changes = std::iter::once(change).chain(add.flatten());
+            let add = self.increments.split(key, &mut change);
+            let changes = std::iter::once(change).chain(add);
             changes.map(|change| kv::Action {
                 action: Some(action(key.clone(), change)),
             })

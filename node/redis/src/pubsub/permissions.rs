@@ -3,7 +3,6 @@
 //! As in Redis, all databases share the same channels. Access to a channel requires permission on
 //! the key of the same name in the selected database.
 
-use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_core::catalog::users::Permission;
 use meridian_node_server::access::{Permissions, ProtectedResource};
 use meridian_node_server::api_error::ApiError;
@@ -16,17 +15,9 @@ use crate::limits::CHANNEL_BYTES_MAX;
 use crate::protocol::errors;
 use crate::protocol::reply::Reply;
 
-/// Returns an error unless this node is serving requests and the cluster's feature level supports
-/// pub/sub.
+/// Returns an error unless this node is serving requests.
 pub(super) fn check_available(service: &KvService) -> Result<(), Reply> {
-    service.admit().map_err(to_reply)?;
-    if service.calls.cluster.catalog().level < FeatureLevel::PUBSUB {
-        return Err(Reply::error(
-            "UNAVAILABLE pub/sub is not available yet. In a new cluster, wait until all nodes have started. After an upgrade, run: kv \
-             upgrade finish",
-        ));
-    }
-    Ok(())
+    service.admit().map_err(to_reply)
 }
 
 /// Checks a permission on a channel or a pattern. A pattern requires the permission on all names

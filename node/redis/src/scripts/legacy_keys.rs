@@ -1,14 +1,10 @@
-//! Stores Lua scripts as ordinary keys of a Redis database. Nodes share scripts this way while the
-//! cluster's feature level is below 11.
+//! Migrates the Lua scripts that earlier releases stored as keys of a Redis database into the nodes' script files.
 //!
-//! These keys are written until the cluster reaches that level. They are read for as long as any
-//! exist, because a restored backup may contain some. From that level on, each node stores scripts
-//! in files, and a background task moves the keys into those files.
+//! These keys are read for as long as any exist, because a restored backup may contain some.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use az::SaturatingAs;
 use bytes::Bytes;
 use meridian_core::api::redis_script_keys::{PREFIX, is_script_key};
 use meridian_node_server::access::Permissions;
@@ -21,9 +17,6 @@ use crate::backend::KeyspaceClient;
 use crate::protocol::errors;
 use crate::protocol::reply::Reply;
 
-/// The TTL of a key that stores a script.
-const TTL: Duration = Duration::from_hours(30 * 24);
-
 /// The delay before the next pass that moves scripts from keys into files. `MIGRATION_RETRY`
 /// applies instead if a pass could not start or finish.
 const MIGRATION_INTERVAL: Duration = Duration::from_hours(1);
@@ -35,7 +28,7 @@ fn script_key(name: &str) -> Bytes {
 
 impl RedisFrontend {
     /// Returns a handle with full permissions for each Redis database (keyspace) that accepts
-    /// writes in this zone. Scripts that are stored as keys are written to the first one.
+    /// writes in this zone. Scripts that are stored as keys are in the first one.
     fn writable_databases(&self) -> impl Iterator<Item = KeyspaceClient<'_>> {
         let (service, redis) = (&self.service, &self.redis);
         let names = self.databases.iter();
@@ -50,23 +43,6 @@ impl RedisFrontend {
                 self.command_timeout(),
             )
         })
-    }
-
-    pub(super) async fn put_script_key(&self, text: &Bytes) -> Result<(), Reply> {
-        let Some(database) = self.writable_databases().next() else {
-            return Ok(());
-        };
-        let put = kv::Put {
-            key: script_key(&script_name(text)),
-            value: text.clone(),
-            intent: kv::Intent::Overwrite.into(),
-            ttl_ms: TTL.as_millis().saturating_as::<u64>(),
-            ..kv::Put::default()
-        };
-        let result = database.execute_one(ShardOp::Put(put)).await;
-        result
-            .map(drop)
-            .map_err(|error| errors::from_service(&error))
     }
 
     pub(super) async fn get_script_key(&self, name: &str) -> Option<Bytes> {
@@ -101,7 +77,7 @@ impl RedisFrontend {
     /// files. Never returns.
     pub(crate) async fn migrate_script_keys(self: Arc<Self>) {
         loop {
-            let mut is_complete = self.has_script_files();
+            let mut is_complete = self.service.admit().is_ok();
             let databases: Vec<_> = self.writable_databases().filter(|_| is_complete).collect();
             for database in &databases {
                 if let Err(error) = self.migrate_database(database).await {

@@ -7,7 +7,6 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_node_server::redis_state::script_files::script_name;
 use meridian_proto::peer::v1::ScriptsRequest;
 use meridian_proto::peer::v1::scripts_request::Action;
@@ -24,29 +23,13 @@ const STORE_WAIT: Duration = Duration::from_millis(300);
 const FETCH_WAIT: Duration = Duration::from_secs(1);
 
 impl RedisFrontend {
-    /// Returns whether the cluster has been upgraded far enough that all nodes store scripts in
-    /// files rather than as keys.
-    pub(super) fn has_script_files(&self) -> bool {
-        self.service.calls.cluster.catalog().level >= FeatureLevel::SCRIPT_FILES
-    }
-
     /// Stores a script on this node and on the reachable peers. Returns whether this node has
     /// stored it.
     pub(super) async fn share_script(&self, text: &Bytes) -> bool {
         let action = Action::Store(text.clone());
-        let to_peers = async {
-            if self.has_script_files() {
-                self.send_to_peers(&action, STORE_WAIT).await;
-            } else if let Ok(Err(error)) = timeout(STORE_WAIT, self.put_script_key(text)).await {
-                tracing::debug!(
-                    ?error,
-                    "cannot save a Lua script as a key; nodes that run an earlier release read scripts from keys and may not find \
-                     this one"
-                );
-            }
-        };
+        let to_peers = self.send_to_peers(&action, STORE_WAIT);
         let files = &self.redis.script_files;
-        let (stored, ()) = tokio::join!(files.execute(action.clone()), to_peers);
+        let (stored, _) = tokio::join!(files.execute(action.clone()), to_peers);
         stored
             .inspect_err(|error| self.log_script_file_error(error))
             .is_ok()
@@ -87,9 +70,6 @@ impl RedisFrontend {
     /// Asks all peers to store, fetch or delete scripts, as `action` specifies, and returns the
     /// script sources in their responses.
     async fn send_to_peers(&self, action: &Action, time_limit: Duration) -> Vec<Bytes> {
-        if !self.has_script_files() {
-            return Vec::new();
-        }
         let responses =
             self.service
                 .calls

@@ -191,7 +191,7 @@ fn script_increment_is_committed_as_an_add() {
     let limiter = "local n = redis.call('INCR', KEYS[1]) if n == 2 then redis.call('PEXPIRE', KEYS[1], 500) end return n";
     let (overlay, reply) = run_call(&call(limiter, &["a"]));
     assert_eq!(reply, Reply::Number(2));
-    let actions = overlay.actions(true, None);
+    let actions = overlay.actions(None);
     let [
         kv::Action {
             action: Some(kv::action::Action::Add(add)),

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use meridian_causal::parse_integer;
-use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_node_server::api_error::ApiError;
 use meridian_node_server::service::{ShardOp, WireResponse};
 use meridian_proto::kv::v1 as kv;
@@ -48,8 +47,7 @@ impl KeyspaceClient<'_> {
             };
         };
 
-        let may_put_then_add = self.has_feature_level(FeatureLevel::PUT_THEN_ADD);
-        let writes = overlay.actions(may_put_then_add, most_used_key(overlay, steps));
+        let writes = overlay.actions(most_used_key(overlay, steps));
         let transact = kv::Transact {
             compare,
             then: overlay.blind_keys().map(get_action).chain(writes).collect(),

@@ -18,7 +18,6 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use meridian_core::api::map_validation::check_unreserved;
-use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_core::limits::{KEY_SIZE_BYTES_MAX, TRANSACTION_OPERATIONS_MAX};
 
 use super::commit::CommitOutcome;
@@ -248,8 +247,7 @@ impl OptimisticTransaction<'_> {
             overlay.set_member_results(read_set.member_results.clone());
             (overlay.members.seed, overlay.members.allows_blind_pushes) =
                 (seed, self.blind_writes == BlindWrites::AddsAndPushes);
-            overlay.members.has_content_order =
-                self.backend.has_feature_level(FeatureLevel::CONTENT_ORDER);
+
             let mut execution = self.run_steps(overlay).await?;
             self.backend.allow_time_for(execution.overlay.accesses);
             if execution.overlay.members.needs_pushed_list {

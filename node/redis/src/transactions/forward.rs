@@ -6,7 +6,6 @@
 use std::time::Duration;
 
 use az::SaturatingAs;
-use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_core::ids::{NodeId, ShardId};
 use meridian_node_server::links::CallFailure;
 use meridian_node_server::usage::{Phase, RequestSource};
@@ -74,7 +73,7 @@ impl KeyspaceClient<'_> {
 
     /// Tells all nodes of marks, without waiting. A node that misses them learns of them after a later conflict.
     pub(super) fn announce(&self, hot_marks: Vec<u64>) {
-        if hot_marks.is_empty() || !self.has_feature_level(FeatureLevel::REDIS_FORWARDING) {
+        if hot_marks.is_empty() {
             return;
         }
 
@@ -97,8 +96,7 @@ impl KeyspaceClient<'_> {
     pub(super) fn sequencer(&self) -> Option<NodeId> {
         let (calls, shard) = (&self.service.calls, ShardId(0));
         let (cluster, catalog) = (&calls.cluster, calls.cluster.catalog());
-        if catalog.level < FeatureLevel::REDIS_FORWARDING || self.service.is_mirrored(self.keyspace)
-        {
+        if self.service.is_mirrored(self.keyspace) {
             return None;
         }
 

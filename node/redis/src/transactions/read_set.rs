@@ -9,7 +9,6 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_core::limits::{FIELD_READ_BYTES_MAX, VALUE_SIZE_BYTES_MAX};
 use meridian_core::reads::metadata::omitted_length;
 use meridian_node_server::api_error::ApiError;
@@ -296,14 +295,14 @@ impl ReadSet {
         let keys: Vec<Bytes> = keys.into_iter().cloned().collect();
         self.has_read |= !keys.is_empty();
         let template = self.get_template(backend);
-        if template.stamped && backend.has_feature_level(FeatureLevel::METADATA_READS) {
+        if template.stamped {
             self.insert_omitting(
                 read_keys(backend, &template, &keys, ShardOp::Metadata).await?,
                 omitted_length,
             );
             return Ok(());
         }
-        // Mirrors and nodes of earlier releases return complete values, so read only a few keys at
+        // Mirrors return complete values, so read only a few keys at
         // a time to bound memory use.
         for batch in keys.chunks(REDIS_SCRIPT_MEMORY_MAX / VALUE_SIZE_BYTES_MAX) {
             let found = read_keys(backend, &template, batch, ShardOp::Get).await?;

@@ -369,16 +369,6 @@ impl ApiError {
         )
     }
 
-    /// Creates the error for a request from a client-side cache while the cluster has not finished
-    /// upgrading to a release that supports such caches.
-    ///
-    /// The error is retryable because a program creates its cache at startup, and an upgrade must
-    /// not prevent that. Until the upgrade is finished, the cache reads from the cluster.
-    pub(crate) fn caches_need_upgrade() -> Self {
-        let message = "client-side caching is disabled until the cluster upgrade is finished: kv upgrade finish";
-        Self::new("NODES_BEHIND", Code::FailedPrecondition, message).retryable()
-    }
-
     /// Creates the error for a parallel read when the node's rate limit for such reads has been
     /// reached.
     pub(crate) fn readers_throttled(bytes_per_s: u64) -> Self {

@@ -11,7 +11,6 @@ use std::time::{Duration, Instant};
 
 use meridian_causal::ZoneId;
 use meridian_core::catalog::Catalog;
-use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_core::ids::NodeId;
 use parking_lot::{Mutex, MutexGuard};
 
@@ -74,18 +73,9 @@ impl Reachability {
             .is_some_and(|contact| contact.is_relayed)
     }
 
-    /// Returns the time since the last contact with `node` if it is unreachable, and `None`
-    /// otherwise.
-    ///
-    /// `level` is the feature level that the node announced, if it is connected. It identifies
-    /// nodes of the first release, which send no heartbeats.
-    pub(crate) fn unreachable_for(
-        &self,
-        node: NodeId,
-        level: Option<FeatureLevel>,
-    ) -> Option<Duration> {
-        let contact = self.contacts().get(&node).copied()?;
-        contact.unreachable_for(Instant::now(), level)
+    /// Returns the time since the last contact with `node` if it is unreachable, and `None` otherwise.
+    pub(crate) fn unreachable_for(&self, node: NodeId) -> Option<Duration> {
+        self.contacts().get(&node)?.unreachable_for(Instant::now())
     }
 
     /// Returns whether `node` is unreachable, or has sent nothing since this node learned of it.
@@ -139,10 +129,8 @@ impl Reachability {
 }
 
 impl PeerContact {
-    fn unreachable_for(self, now: Instant, level: Option<FeatureLevel>) -> Option<Duration> {
-        let elapsed = now.saturating_duration_since(self.at);
-        let sends_no_heartbeats = level == Some(FeatureLevel::FIRST) && !self.has_message;
-        (elapsed >= UNREACHABLE_AFTER && !sends_no_heartbeats).then_some(elapsed)
+    fn unreachable_for(self, now: Instant) -> Option<Duration> {
+        Some(now.saturating_duration_since(self.at)).filter(|elapsed| *elapsed >= UNREACHABLE_AFTER)
     }
 }
 
@@ -150,40 +138,23 @@ impl PeerContact {
 mod tests {
     use super::*;
 
-    const CONNECTED: Option<FeatureLevel> = Some(FeatureLevel::NEWEST);
-
-    fn unreachable_for(
-        has_message: bool,
-        after: Duration,
-        level: Option<FeatureLevel>,
-    ) -> Option<Duration> {
+    fn unreachable_for(has_message: bool, after: Duration) -> Option<Duration> {
         let at = Instant::now();
-        let contact = PeerContact {
+        PeerContact {
             at,
             has_message,
             is_relayed: false,
-        };
-        contact.unreachable_for(at + after, level)
+        }
+        .unreachable_for(at + after)
     }
 
     #[test]
     fn node_without_heartbeats_is_unreachable_since_its_last_message() {
         let (short, long) = (UNREACHABLE_AFTER / 2, UNREACHABLE_AFTER * 2);
-        assert_eq!(unreachable_for(true, short, CONNECTED), None);
+        assert_eq!(unreachable_for(true, short), None);
+        assert_eq!(unreachable_for(true, long), Some(long));
         // A link can stay connected while it drops all messages, even the first one.
-        assert_eq!(unreachable_for(true, long, CONNECTED), Some(long));
-        assert_eq!(unreachable_for(false, long, CONNECTED), Some(long));
-        assert_eq!(unreachable_for(true, long, None), Some(long));
-    }
-
-    #[test]
-    fn first_release_node_is_unreachable_only_while_disconnected() {
-        let long = UNREACHABLE_AFTER * 2;
-        assert_eq!(unreachable_for(false, long, None), Some(long));
-        assert_eq!(
-            unreachable_for(false, long, Some(FeatureLevel::FIRST)),
-            None
-        );
+        assert_eq!(unreachable_for(false, long), Some(long));
     }
 
     #[test]

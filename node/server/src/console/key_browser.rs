@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use az::SaturatingAs;
 use futures::StreamExt as _;
-use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_core::catalog::users::{GrantScope, Permission};
 use meridian_proto::kv::v1 as kv;
 use meridian_proto::kv::v1::read_level::Kind;
@@ -35,8 +34,7 @@ pub(super) async fn list_keys(user: &ConsoleUser<'_>, params: &Value) -> Result<
         encoding::bytes_field(params, "prefix")?,
     );
     let (service, permissions) = (&user.console.service, user.session.principal.permissions());
-    let dir_len =
-        (service.calls.cluster.catalog().level >= FeatureLevel::KEY_COUNTS).then_some(prefix.len());
+    let dir_len = Some(prefix.len());
     let page_token = encoding::bytes_field(params, "from")?;
     let scan = kv::Scan {
         prefix,

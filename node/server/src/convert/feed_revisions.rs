@@ -1,6 +1,6 @@
 //! The revisions that are valid in every zone. Each event carries one, so the layout omits what is usually implied.
 //!
-//! Below feature level `CHANGE_FEED`, nodes issue those of `watch_revisions`, which they always accept.
+//! A watch also resumes from a revision of `watch_revisions`, which a consumer may have stored.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,6 @@ use bytes::Bytes;
 use meridian_causal::{Incarnation, VersionVector, ZoneId};
 use meridian_core::Error;
 use meridian_core::api::feed::FeedCursor;
-use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_core::ids::{GroupId, KeyspaceId, ShardId};
 use meridian_core::reads::feed_position::{FeedPosition, PositionMismatch};
 use meridian_core::reads::watch::ChangePosition;
@@ -53,14 +52,6 @@ struct ShardEntry {
 
 /// Returns the revision of `position`, whose keyspace is that of `scope`.
 pub(crate) fn seal(scope: &RequestScope<'_>, position: &FeedPosition) -> Bytes {
-    if scope.catalog.level < FeatureLevel::CHANGE_FEED {
-        let positions = position
-            .cursors
-            .iter()
-            .map(|(shard, cursor)| (*shard, cursor.position));
-        return watch_revisions::seal(scope, scope.zone, &positions.collect());
-    }
-
     let first = position.cursors.values().next();
     let mut payload = FeedPayload {
         lineage: scope.keyspace.lineage,
@@ -94,9 +85,7 @@ pub(crate) fn open(
     if payload.lineage != scope.keyspace.lineage {
         return Err(watch_revisions::other_keyspace());
     }
-    if scope.catalog.level < FeatureLevel::CHANGE_FEED {
-        return Err(mismatch_error(PositionMismatch::Newer));
-    }
+
     let position = FeedPosition {
         keyspace: payload.keyspace,
         shards: payload.shards,
@@ -235,7 +224,7 @@ mod tests {
         keyspace.lineage = KeyspaceId(1);
         Catalog {
             revision: 1,
-            level: FeatureLevel::NEWEST,
+
             keyspaces: [(keyspace.id, keyspace)].into(),
             ..Catalog::default()
         }

@@ -5,13 +5,11 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 use meridian_causal::{
-    AddCondition, CollectionKind, Content, INLINE_BYTES_MAX, ListEnd, Member, MemberAction,
-    MemberChange, MemberOp, MemberRange, MemberResult, RangeBounds, Score, StoredMember,
-    results_digest,
+    AddCondition, CollectionKind, Content, ListEnd, Member, MemberAction, MemberChange, MemberOp,
+    MemberRange, MemberResult, RangeBounds, Score, StoredMember, results_digest,
 };
 use meridian_core::Error;
 use meridian_core::api::write::WriteIntent;
-use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_core::catalog::pop_policy::PopPolicy;
 use meridian_core::collections::{check_change, check_ops};
 use meridian_proto::kv::v1 as kv;
@@ -30,10 +28,9 @@ impl RequestScope<'_> {
         &self,
         ops: Vec<kv::MemberOp>,
     ) -> Result<Vec<MemberOp>, ApiError> {
-        let has_content_order = self.catalog.level >= FeatureLevel::CONTENT_ORDER;
         let ops: Vec<MemberOp> = ops
             .into_iter()
-            .map(|op| ordered_op_from_wire(op, has_content_order))
+            .map(ordered_op_from_wire)
             .collect::<Result<_, _>>()?;
         check_ops(&ops).map_err(ApiError::from_core)?;
         let pops = |op: &MemberOp| {
@@ -70,27 +67,9 @@ impl RequestScope<'_> {
     }
 }
 
-/// Converts one operation, in content order if the cluster's feature level has it. Below that level, rejects
-/// a removal that could delete members outside its bounds.
-pub fn ordered_op_from_wire(
-    op: kv::MemberOp,
-    has_content_order: bool,
-) -> Result<MemberOp, ApiError> {
-    let op = op_from_wire(op)?;
-    if has_content_order {
-        return Ok(op.in_content_order());
-    }
-
-    let is_long = |bound: &Bytes| bound.len() > INLINE_BYTES_MAX;
-    if matches!(op.action, MemberAction::RemoveRange(_))
-        && op.named_members().into_iter().any(is_long)
-    {
-        return Err(invalid(format!(
-            "a range to remove cannot have a bound of more than {INLINE_BYTES_MAX} bytes until the cluster's upgrade is finished: \
-             remove the members by name"
-        )));
-    }
-    Ok(op)
+/// Converts one operation, which orders long members by their whole content.
+pub fn ordered_op_from_wire(op: kv::MemberOp) -> Result<MemberOp, ApiError> {
+    op_from_wire(op).map(MemberOp::in_content_order)
 }
 
 /// Converts one operation. Each field is reset when it is used, so that a field that remains is an error.
@@ -324,28 +303,6 @@ pub(super) fn collection_to_wire(content: &Content) -> Option<kv::Collection> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn removal_with_a_long_bound_needs_the_content_order() {
-        let remove = |length: usize, has_content_order| {
-            let range = kv::MemberRange {
-                min_member: Some(vec![b'm'; length].into()),
-                ..kv::MemberRange::default()
-            };
-            let op = kv::MemberOp::new(kv::CollectionType::SortedSet, Action::RemoveRange);
-            ordered_op_from_wire(op.with_range(range), has_content_order).map(|op| op.action)
-        };
-
-        assert!(matches!(
-            remove(257, true),
-            Ok(MemberAction::InContentOrder(_))
-        ));
-        assert!(matches!(
-            remove(256, false),
-            Ok(MemberAction::RemoveRange(_))
-        ));
-        assert!(remove(257, false).is_err());
-    }
 
     #[test]
     fn a_range_without_bounds_selects_all_members() {

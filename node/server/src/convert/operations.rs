@@ -19,7 +19,6 @@ use super::request_scope::{PreparedRequest, RequestScope};
 use super::{leases, maps, view_tokens};
 use crate::api_error::ApiError;
 use crate::limits::{OP_ID_AHEAD_MS_MAX, SESSION_SIZE_BYTES_MAX};
-use meridian_core::catalog::feature_level::FeatureLevel;
 
 impl RequestScope<'_> {
     /// Validates and authorizes a read of one key.
@@ -48,8 +47,7 @@ impl RequestScope<'_> {
             }
         };
         // Only whole maps can be merged across zones.
-        let can_select = self.catalog.level >= FeatureLevel::LARGE_COLLECTIONS
-            && !matches!(level, ReadLevel::Zones { .. });
+        let can_select = !matches!(level, ReadLevel::Zones { .. });
         let query = match selection.filter(|_| can_select) {
             Some(selection) => Query::Fields {
                 key,

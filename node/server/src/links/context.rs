@@ -2,8 +2,6 @@
 
 use std::sync::Arc;
 
-use meridian_core::catalog::feature_level::FeatureLevel;
-
 use super::fault_injection::FaultInjector;
 use super::pacing::Pacer;
 use crate::cluster::ClusterState;
@@ -44,10 +42,5 @@ impl LinkContext {
             faults: Arc::default(),
             pacer: Arc::default(),
         }
-    }
-
-    /// Whether every node accepts data links.
-    pub(super) fn has_data_links(&self) -> bool {
-        self.cluster.catalog().level >= FeatureLevel::WAN
     }
 }

@@ -109,9 +109,6 @@ impl DataLink {
 
     /// Keeps the link connected until the task is aborted.
     pub(super) async fn run(self: Arc<Self>, address: PeerAddress, handshake: Handshake) {
-        while !self.context.has_data_links()
-            && timeout(RETRY_INTERVAL, self.queue.ready()).await.is_err()
-        {}
         loop {
             self.tracker().reset_connection();
             let Err(status) = self.connect_and_send(&address, handshake.clone()).await;

@@ -43,9 +43,6 @@ impl PeerDataLinks {
 
     /// Queues the large and the bulk messages, and returns the urgent ones for the main link.
     pub(super) fn divert(&self, messages: Vec<PeerMessage>) -> Vec<PeerMessage> {
-        if !self.context.has_data_links() {
-            return messages;
-        }
         let mut classifier = self.classifier.lock();
         let (now_ns, large_since_ns) = (
             self.context.cluster.clock.mono_ns(),

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use meridian_core::api::message_size::estimate_size;
 use meridian_core::api::peer_message::PeerMessage;
-use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_proto::peer::v1::{self as wire, Batch};
 use tokio::sync::{Mutex, MutexGuard, Notify};
 use tokio::time::sleep;
@@ -16,9 +15,6 @@ use super::send_queue::SendQueue;
 use crate::connections::framed::Ticket;
 use crate::convert::peer;
 use crate::limits::DIRECT_WRITE_BYTES_MAX;
-
-/// Interval at which a link checks whether the feature level allows a framed connection.
-const LEVEL_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The first and the longest pause between attempts to open a framed connection.
 const BACKOFF_MIN: Duration = Duration::from_secs(1);
@@ -42,9 +38,7 @@ impl FramedSender {
         if address.zone != context.cluster.local.zone {
             return std::future::pending().await;
         }
-        while context.cluster.catalog().level < FeatureLevel::FRAMED_LINKS {
-            sleep(LEVEL_POLL_INTERVAL).await;
-        }
+
         let mut backoff = BACKOFF_MIN;
         loop {
             match FramedWriter::connect(address, &context.tls).await {

@@ -25,6 +25,12 @@ pub(crate) enum LinkRejection {
         "the connecting node uses peer protocol version {found}, but version {PROTOCOL} is required"
     )]
     Protocol { found: u32 },
+    /// The peer's release cannot reach the floor.
+    #[error(
+        "node {node} supports only feature level {level}, so it cannot run beside this release. {}",
+        crate::status::floor::WAYS_OUT
+    )]
+    TooOld { node: String, level: u32 },
     /// The peer belongs to a different cluster.
     #[error("the connecting node belongs to cluster {found:?}, not to cluster {expected:?}")]
     Cluster { found: String, expected: String },

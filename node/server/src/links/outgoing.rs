@@ -11,7 +11,6 @@ use futures::FutureExt as _;
 use meridian_causal::ZoneId;
 use meridian_core::api::peer_message::PeerMessage;
 use meridian_core::api::traffic_class::TrafficClass;
-use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_core::ids::NodeId;
 use meridian_proto::peer::v1::frame::Frame as Body;
 use meridian_proto::peer::v1::peer_client::PeerClient;
@@ -232,7 +231,7 @@ impl OutgoingLink {
         let mut client = PeerClient::new(channel).max_encoding_message_size(LINK_MESSAGE_BYTES_MAX);
         let (frames, outgoing) = mpsc::channel(FRAME_BUFFER_LEN);
         let padded = Handshake {
-            padding: path_check::padding(&self.context),
+            padding: path_check::padding(),
             ..self.handshake()
         };
         send(&frames, Body::Handshake(padded)).await?;
@@ -331,7 +330,7 @@ impl OutgoingLink {
             .data_links()
             .map(|link| link.tracker().stalled_ms(now_ns));
         if self.path.is_padding_due(now_ns, stalls.max().unwrap_or(0)) {
-            path_check::padding(&self.context)
+            path_check::padding()
         } else {
             Bytes::new()
         }
@@ -354,14 +353,9 @@ impl OutgoingLink {
             cluster: clocks,
             stamp_ms,
         } = self.context.cluster.clock.report();
-        let shares_disk_speed = self.context.cluster.catalog().level >= FeatureLevel::DISK_SPEED;
+
         Batch {
-            disk_sync_us: self
-                .context
-                .status
-                .disk_latency
-                .sync_us()
-                .filter(|_| shares_disk_speed),
+            disk_sync_us: self.context.status.disk_latency.sync_us(),
             wall_ms: clocks.wall_ms,
             stamp_ms,
             clocks: Some(clocks::to_wire(clocks)),

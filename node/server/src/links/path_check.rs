@@ -8,12 +8,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
-use meridian_core::catalog::feature_level::FeatureLevel;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use super::LinkContext;
 use super::connect::CONNECT_TIMEOUT;
 
 /// More than a jumbo frame.
@@ -33,9 +31,8 @@ pub(super) struct PathCheck {
 }
 
 /// Returns the padding of a handshake.
-pub(super) fn padding(context: &LinkContext) -> Bytes {
-    let is_supported = context.cluster.catalog().level >= FeatureLevel::PADDED_LINKS;
-    Bytes::from_static(if is_supported { &PADDING } else { &[] })
+pub(super) const fn padding() -> Bytes {
+    Bytes::from_static(&PADDING)
 }
 
 impl PathCheck {

@@ -62,7 +62,7 @@ impl Links {
             self.context
                 .cluster
                 .reachability
-                .unreachable_for(node, None)
+                .unreachable_for(node)
                 .is_none()
         };
         let connected = self
@@ -134,7 +134,7 @@ impl Links {
         let reachability = &self.context.cluster.reachability;
         outgoing.get(&node).is_some_and(|link| link.is_connected())
             && !reachability.is_overdue(node)
-            && reachability.unreachable_for(node, None).is_none()
+            && reachability.unreachable_for(node).is_none()
     }
 
     async fn channel_to(&self, node: NodeId, address: &PeerAddress) -> Option<Channel> {

@@ -66,14 +66,4 @@ impl PeerVersions {
             .map(|(node, (_, announcement))| (*node, announcement.level))
             .collect()
     }
-
-    /// Returns the version information that each connected peer has announced.
-    pub fn all(&self) -> Vec<VersionAnnouncement> {
-        let state = self.0.lock();
-        state
-            .links
-            .values()
-            .map(|(_, announcement)| *announcement)
-            .collect()
-    }
 }

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use meridian_core::api::load_judge::{LoadJudge, LoadSample};
 use meridian_core::api::request::ControlRequest;
-use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_core::catalog::leader_layout::LeaderChange;
 use tokio::runtime::Handle;
 use tokio::time::sleep;
@@ -66,8 +65,7 @@ async fn report(
     let is_busy = judge.observe(sample);
     tracing::debug!(sample.percent, is_busy, "measured the CPU load");
 
-    let has_choice = catalog.level >= FeatureLevel::GATHERED_LEADERS
-        && catalog.live_nodes(local.zone).nth(1).is_some();
+    let has_choice = catalog.live_nodes(local.zone).nth(1).is_some();
     if is_busy == sample.is_reported || !has_choice {
         return Ok(());
     }

@@ -9,7 +9,6 @@ use std::time::Duration;
 use meridian_core::api::node_requests::{NodeAdd, NodeRequest};
 use meridian_core::api::request::Response as CoreResponse;
 use meridian_core::catalog::Catalog;
-use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_core::ids::{KeyspaceId, ShardId};
 use meridian_proto::peer::v1::{JoinRequest, JoinResponse};
 use tonic::Status;
@@ -85,12 +84,7 @@ impl PeerService {
             addr: request.addr.clone(),
             peer_addr: request.peer_addr.clone(),
         });
-        if catalog.level < FeatureLevel::MEMBERS {
-            return Err(Status::unavailable(
-                "nodes cannot join until the cluster has raised its feature level. Wait for that to \
-                 happen automatically, or run: kv upgrade finish",
-            ));
-        }
+
         let calls = &self.calls;
         let call = CoreCall {
             kind: RequestKind::Admin,

@@ -155,6 +155,18 @@ impl PeerService {
             manual_upgrade: handshake.rise_by_hand,
             grants: grant_setting_from_wire(handshake.grants()),
         };
+        if announcement.level < FeatureLevel::FLOOR {
+            self.calls
+                .cores
+                .report_announcement(node, Some(announcement));
+            self.calls.status.floor.record_old_node(&address.name);
+            let rejection = LinkRejection::TooOld {
+                node: address.name,
+                level: handshake.level,
+            };
+            return Err(Status::failed_precondition(rejection.to_string()));
+        }
+
         Ok(ConnectedPeer {
             node,
             address,

@@ -22,10 +22,7 @@ pub(crate) fn peer_statuses(calls: &CoreClient, catalog: &Catalog) -> Vec<pb::Pe
     let silent_ms = |node: NodeId| {
         let record = catalog.nodes.get(&node);
         let is_awaited = record.is_none_or(meridian_core::catalog::NodeRecord::is_pending_join);
-        let since_contact = calls
-            .cluster
-            .reachability
-            .unreachable_for(node, levels.get(&node).copied());
+        let since_contact = calls.cluster.reachability.unreachable_for(node);
         since_contact.filter(|_| !is_awaited).map_or(0, millis)
     };
     let peers = calls.links.peers().into_iter();

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_core::catalog::GroupRecord;
-use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_core::config::BugSwitch;
 use meridian_core::ids::{GroupId, KeyspaceId, NodeId, ShardId};
 use meridian_core::limits::SCRUB_SLICE_BYTES;
@@ -85,8 +84,8 @@ impl Scrubber {
             Vec::new()
         };
         let mut peers: Vec<NodeId> = catalog.data_nodes(group).collect();
-        peers.retain(|node| *node != cluster.local.id && catalog.level >= FeatureLevel::REBUILDS);
-        peers.retain(|node| cluster.reachability.unreachable_for(*node, None).is_none());
+        peers.retain(|node| *node != cluster.local.id);
+        peers.retain(|node| cluster.reachability.unreachable_for(*node).is_none());
         peers.sort_by_key(|node| (*node < cluster.local.id, *node));
         let (mut bytes, mut results) = (0, Vec::new());
         for peer in peers {

@@ -15,7 +15,6 @@ use futures::{FutureExt as _, StreamExt as _, stream};
 use http::{HeaderMap, Request, Response, Uri};
 use http_body_util::{BodyExt as _, StreamBody};
 use meridian_causal::ZoneId;
-use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_proto::proxy::{
     CLUSTER_ID_KEY, DELIVERED_KEY, METHOD_KEY, NODE_KEY, PATH, REFUSED_KEY,
 };
@@ -189,11 +188,7 @@ impl CallProxy {
 
     async fn send_to_peer(&self, mut request: Request<Body>) -> Delivery {
         let calls = &self.calls;
-        if calls.cluster.catalog().level < FeatureLevel::CATALOG_SECTIONS {
-            return Err(
-                "nodes proxy calls only after the cluster's upgrade has finished".to_owned(),
-            );
-        }
+
         let target = header(request.headers(), NODE_KEY)?;
         let channel = self.channels.to_node(target, &calls.links, &self.tls)?;
 

@@ -8,6 +8,7 @@ use tokio::sync::watch;
 
 use super::disk_latency::DiskLatency;
 use super::disk_space::DiskSpace;
+use super::floor::FloorStatus;
 use super::health::{NodeFault, NodeHealth};
 use super::lifecycle::Lifecycle;
 use super::rebuild::RebuildState;
@@ -21,6 +22,8 @@ use crate::config::NodeConfig;
 pub struct LocalStatus {
     /// The progress of startup and shutdown.
     pub lifecycle: Lifecycle,
+    /// Whether the cluster is too old for this release.
+    pub floor: FloorStatus,
     /// Whether the store is valid and intact.
     pub store: StoreStatus,
     /// The progress of a rebuild from peers.
@@ -43,6 +46,7 @@ impl LocalStatus {
             rebuild: RebuildState::load(&config.data),
             disk_space: DiskSpace::default(),
             disk_latency: DiskLatency::default(),
+            floor: FloorStatus::default(),
             health: watch::Sender::default(),
             cluster: Arc::clone(cluster),
         }
@@ -119,7 +123,7 @@ impl LocalStatus {
     pub fn fault(&self) -> Option<NodeFault> {
         if self.lifecycle.is_draining() || self.store.failure().is_some() {
             Some(NodeFault::Stopping)
-        } else if !self.is_member() {
+        } else if !self.is_member() || self.floor.wait_reason().is_some() {
             Some(NodeFault::NotAdmitted)
         } else if self.store.invalid_reason().is_some() {
             Some(NodeFault::InvalidStore)

@@ -2,6 +2,7 @@
 
 pub(crate) mod disk_latency;
 mod disk_space;
+pub mod floor;
 pub(crate) mod health;
 pub mod lifecycle;
 mod local_status;

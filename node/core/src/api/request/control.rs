@@ -7,7 +7,6 @@ use super::wan_change::WanChange;
 use crate::api::node_requests::NodeRequest;
 use crate::api::users::UsersRequest;
 use crate::catalog::GroupReport;
-use crate::catalog::feature_level::FeatureLevel;
 use crate::catalog::leader_layout::LeaderChange;
 use crate::catalog::quotas::QuotaChange;
 use crate::ids::{GroupId, KeyspaceId};
@@ -63,24 +62,4 @@ pub enum ControlRequest {
         /// Whether a node that does not lead the control group has already forwarded the request.
         forwarded: bool,
     },
-}
-
-impl ControlRequest {
-    pub(super) fn required_level(&self) -> FeatureLevel {
-        match self {
-            Self::Keyspace(change) => change.required_level(),
-            Self::RestoreEnd { .. } => FeatureLevel::BACKUPS,
-            Self::Nodes(request) => request.required_level(),
-            Self::Users(_) => FeatureLevel::USERS,
-            Self::Wan(_) => FeatureLevel::WAN,
-            Self::SetQuota(_) => FeatureLevel::QUOTAS,
-            Self::Leaders(_) => FeatureLevel::GATHERED_LEADERS,
-            // An upgrade is checked against the nodes' releases instead, and the sender of a report
-            // checks the level of that report.
-            Self::UpgradeFinish
-            | Self::GroupReport { .. }
-            | Self::KeyspaceDelete { .. }
-            | Self::Reincarnate { .. } => FeatureLevel::FIRST,
-        }
-    }
 }

@@ -3,7 +3,6 @@
 use meridian_causal::ZoneId;
 use serde::{Deserialize, Serialize};
 
-use crate::catalog::feature_level::FeatureLevel;
 use crate::catalog::keyspace_settings::KeyspaceSettings;
 use crate::catalog::{Policy, PolicyChange};
 
@@ -87,24 +86,6 @@ impl KeyspaceChange {
             settings: KeyspaceSettings::default(),
         }
     }
-
-    pub(super) fn required_level(&self) -> FeatureLevel {
-        let action_level = match (&self.action, self.settings.is_empty()) {
-            (Some(KeyspaceAction::Create(_)), _) | (None, false) => FeatureLevel::FIRST,
-            (Some(KeyspaceAction::Alter(alter)), _) => alter.required_level(),
-            (Some(KeyspaceAction::Restore(_)), true) => FeatureLevel::BACKUPS,
-            (Some(KeyspaceAction::Restore(_)), false) => FeatureLevel::AGREED_TIME,
-            (
-                Some(
-                    KeyspaceAction::CreateWithHashTags(_) | KeyspaceAction::RestoreWithHashTags(_),
-                ),
-                _,
-            ) => FeatureLevel::HASH_TAGS,
-            // No earlier layout can carry a change of nothing.
-            (None, true) => FeatureLevel::WAN,
-        };
-        action_level.max(self.settings.required_level())
-    }
 }
 
 /// A request to create a keyspace.
@@ -157,52 +138,9 @@ pub enum AlterAction {
         /// only one zone is in a grace period.
         zone: Option<ZoneId>,
     },
-    /// Splits the shards. Requires [`FeatureLevel::SPLITS`].
+    /// Splits the shards.
     Split {
         /// The new shard count, which must be a multiple of the current one.
         shards: u16,
     },
-}
-
-impl KeyspaceAlter {
-    const fn required_level(&self) -> FeatureLevel {
-        match self.request {
-            AlterAction::Split { .. } => FeatureLevel::SPLITS,
-            AlterAction::FreeLeases { .. } => FeatureLevel::AGREED_TIME,
-            AlterAction::Change(_)
-            | AlterAction::Cancel
-            | AlterAction::Promote { .. }
-            | AlterAction::AbandonRecovery => FeatureLevel::FIRST,
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::catalog::conflict_policy::ConflictPolicy;
-
-    #[test]
-    fn change_requires_the_higher_level_of_its_action_and_its_settings() {
-        let settings = KeyspaceSettings {
-            conflicts: Some(ConflictPolicy::Siblings),
-            ..KeyspaceSettings::default()
-        };
-        let level_of = |request| {
-            let alter = KeyspaceAlter {
-                name: "orders".to_owned(),
-                request,
-                local_zone: ZoneId(1),
-            };
-            KeyspaceChange::alter(alter)
-                .with_settings(settings)
-                .required_level()
-        };
-
-        assert_eq!(level_of(AlterAction::Cancel), FeatureLevel::COUNTERS);
-        assert_eq!(
-            level_of(AlterAction::Split { shards: 8 }),
-            FeatureLevel::SPLITS
-        );
-    }
 }

@@ -108,14 +108,13 @@ impl Request {
         }
     }
 
-    /// Returns the lowest feature level that supports this request. Nodes of earlier releases would
-    /// not understand the request.
+    /// Returns the lowest feature level at which all nodes understand this request, or the first level if those of the
+    /// previous release do.
     pub(crate) fn required_level(&self) -> FeatureLevel {
-        match self {
-            Self::Shard(request) => request.required_level(),
-            Self::Control(request) => request.required_level(),
-            // Their senders check the level, where they send them to another node.
-            Self::Local(_) | Self::Internal(_) => FeatureLevel::FIRST,
+        if let Self::Control(ControlRequest::Keyspace(change)) = self {
+            change.settings.required_level()
+        } else {
+            FeatureLevel::default()
         }
     }
 }

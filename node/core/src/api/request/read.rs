@@ -10,7 +10,6 @@ use crate::api::key_count::CountKind;
 use crate::api::read_levels::ShardSession;
 use crate::api::transaction::TransactionComparison;
 use crate::api::watch::ChangesQuery;
-use crate::catalog::feature_level::FeatureLevel;
 use crate::catalog::replication_policy::DefaultReadLevel;
 use crate::ids::{KeyspaceId, NodeId, ShardId};
 
@@ -241,37 +240,6 @@ pub enum Query {
 }
 
 impl Query {
-    /// Returns the lowest feature level at which all nodes understand this query.
-    pub(super) const fn required_level(&self) -> FeatureLevel {
-        match self {
-            Self::Count { .. }
-            | Self::Scan {
-                filter: ScanFilter::Directories { .. },
-                ..
-            } => FeatureLevel::KEY_COUNTS,
-            Self::Reserving { .. }
-            | Self::LeasePage { .. }
-            | Self::Scan {
-                filter: ScanFilter::LiveDescending,
-                ..
-            } => FeatureLevel::MULTI_SITE,
-            Self::BackupDelta(_) => FeatureLevel::BACKUPS,
-            Self::Invalidation(_) => FeatureLevel::CACHES,
-            Self::Changes(query) => query.request.required_level(),
-            Self::Metadata { .. } => FeatureLevel::METADATA_READS,
-            Self::Fields { .. } => FeatureLevel::LARGE_COLLECTIONS,
-            Self::DigestPage { .. } => FeatureLevel::BOUNDED_PAGES,
-            Self::Get { .. }
-            | Self::Scan { .. }
-            | Self::Digest { .. }
-            | Self::StampedGet { .. }
-            | Self::Range { .. }
-            | Self::Validate { .. }
-            | Self::Leases { .. }
-            | Self::RecoveredWrites { .. } => FeatureLevel::FIRST,
-        }
-    }
-
     /// Returns whether the query reads so few keys that running it on another thread is not worthwhile.
     pub fn is_small(&self) -> bool {
         match self {

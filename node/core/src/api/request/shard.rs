@@ -1,19 +1,13 @@
 //! The requests that the group of one shard serves.
 
-use meridian_causal::Content;
-
-use super::read::{Query, Read};
+use super::read::Read;
 use super::write::{Write, WriteKind};
 use crate::api::backup::BackupRequest;
 use crate::api::lease::{LeaseAcquire, LeaseRef};
 use crate::api::mirror::MirrorRequest;
-use crate::api::put_then_add::has_put_then_add;
-use crate::api::transaction::{Transaction, TransactionAction, TransactionComparison};
+use crate::api::transaction::Transaction;
 use crate::api::transaction_log::LogQuery;
-use crate::api::write::WriteIntent;
-use crate::catalog::feature_level::FeatureLevel;
 use crate::ids::{KeyspaceId, ShardId};
-use crate::limits::{SMALL_UPDATE_FIELDS_MAX, SMALL_WRITE_OPERATIONS_MAX};
 
 /// A request to the group of one shard.
 #[derive(Clone, Debug, PartialEq)]
@@ -102,90 +96,5 @@ impl ShardRequest {
             Self::Backup(request) => request.target_shard().1,
             Self::TransactionLog(query) => query.group.shard,
         }
-    }
-
-    pub(super) fn required_level(&self) -> FeatureLevel {
-        match self {
-            Self::Write(write, _) => write_level(&write.content, &write.intent),
-            Self::Read(Read {
-                query: Query::Validate { compare, .. },
-                ..
-            }) => comparisons_level(compare),
-            Self::Read(read) => read.query.required_level(),
-            Self::Transact(transaction, 2..) => {
-                transaction_level(transaction).max(FeatureLevel::TRANSACTION_LEVELS)
-            }
-            Self::Transact(transaction, _) => transaction_level(transaction),
-            Self::Backup(request) => request.required_level(),
-            Self::WriteCheck { .. } => FeatureLevel::WRITE_CHECKS,
-            Self::TransactionLog(_) => FeatureLevel::TRANSACTION_LOG,
-            Self::Lag { .. }
-            | Self::LeaseAcquire(_)
-            | Self::LeaseRenew { .. }
-            | Self::LeaseEnd { .. }
-            | Self::Mirrors { .. } => FeatureLevel::FIRST,
-        }
-    }
-}
-
-fn write_level(content: &Content, intent: &WriteIntent) -> FeatureLevel {
-    if matches!(intent, WriteIntent::IfWithin(_)) {
-        FeatureLevel::MULTI_SITE
-    } else {
-        content_level(content)
-    }
-}
-
-fn content_level(content: &Content) -> FeatureLevel {
-    if matches!(content, Content::Value(_) | Content::Tombstone) {
-        FeatureLevel::FIRST
-    } else if let Some(change) = content.members() {
-        operations_level(change.ops.len()).max(FeatureLevel::LARGE_COLLECTIONS)
-    } else if let Some(change) = content.fields() {
-        if change.fields.len() > SMALL_UPDATE_FIELDS_MAX {
-            FeatureLevel::LARGE_WRITES
-        } else {
-            FeatureLevel::MAPS
-        }
-    } else {
-        FeatureLevel::COUNTERS
-    }
-}
-
-fn transaction_level(transaction: &Transaction) -> FeatureLevel {
-    let actions = transaction.then.len() + transaction.otherwise.len();
-    let mut level = operations_level(transaction.compare.len() + actions)
-        .max(comparisons_level(&transaction.compare));
-
-    for branch in [&transaction.then, &transaction.otherwise] {
-        if has_put_then_add(branch) {
-            level = level.max(FeatureLevel::PUT_THEN_ADD);
-        }
-        for action in branch {
-            if let TransactionAction::Write {
-                content, intent, ..
-            } = action
-            {
-                level = level.max(write_level(content, intent));
-            }
-        }
-    }
-    level
-}
-
-fn comparisons_level(compare: &[TransactionComparison]) -> FeatureLevel {
-    let is_members = |one| matches!(one, &TransactionComparison::Members { .. });
-    if compare.iter().any(is_members) {
-        FeatureLevel::LARGE_COLLECTIONS
-    } else {
-        FeatureLevel::FIRST
-    }
-}
-
-const fn operations_level(operations: usize) -> FeatureLevel {
-    if operations > SMALL_WRITE_OPERATIONS_MAX {
-        FeatureLevel::LARGE_WRITES
-    } else {
-        FeatureLevel::FIRST
     }
 }

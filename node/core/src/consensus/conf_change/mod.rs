@@ -11,10 +11,6 @@
 //! check, it could add back a replica that is being erased because the control group has recorded
 //! its removal, and rely on that replica's acknowledgments.
 //!
-//! Below feature level `MEMBERS`, voters are added and removed one at a time, as earlier releases
-//! expect. The new replica of a wiped node then becomes a voter before the old one is removed
-//! (protocol rule 6).
-//!
 //! A change is stored in the entry's `context` field in Meridian's own encoding, so that the
 //! protobuf parser of raft-rs never sees bytes from the network.
 //!
@@ -31,7 +27,7 @@ use std::collections::BTreeSet;
 use raft::eraftpb::ConfState;
 
 use super::log::is_member;
-use super::{Group, StateMachine, ignore_raft_error};
+use super::{Group, ignore_raft_error};
 use crate::catalog::feature_level::FeatureLevel;
 use crate::consensus::witness::is_parked;
 use crate::ids::{NodeId, ReplicaId};
@@ -48,8 +44,6 @@ pub(crate) struct TargetMembers {
     pub(crate) initial_voters: Vec<ReplicaId>,
     /// The catalog revision that specifies these members.
     pub(crate) revision: u64,
-    /// Whether the members are changing for a reason other than the replacement of a wiped node.
-    pub(crate) is_reconfiguring: bool,
 }
 
 impl TargetMembers {
@@ -63,18 +57,14 @@ impl Group {
     /// replica is not the leader or a change is pending. Called on each tick.
     pub(crate) fn reconcile_members(&mut self, target: &TargetMembers) {
         self.transfer.is_leaving = self.is_leaving_voter(target);
-        if !self.has_committed_in_term() || self.raft.raft.has_pending_conf() {
+        // The log of a new group cannot record a change until its level has been raised.
+        if !self.has_committed_in_term()
+            || self.raft.raft.has_pending_conf()
+            || self.is_below_level(FeatureLevel::FLOOR)
+        {
             return;
         }
-        let change = if self.log_feature_level() >= FeatureLevel::MEMBERS {
-            self.next_joint_change(target)
-        } else if target.is_reconfiguring {
-            // Wait for the log's feature level, which will be raised soon.
-            None
-        } else {
-            self.next_single_change(target)
-        };
-        let Some(change) = change else {
+        let Some(change) = self.next_joint_change(target) else {
             return;
         };
         let Ok(context) = postcard::to_stdvec(&change) else {
@@ -98,15 +88,6 @@ impl Group {
             return !target.voters.contains(&self.replica);
         }
         !conf.voters.contains(&self.replica.0)
-    }
-
-    /// Returns the feature level up to which this group's log has been raised.
-    fn log_feature_level(&self) -> FeatureLevel {
-        match &self.machine {
-            StateMachine::Data(shard) => shard.meta().feature_level,
-            StateMachine::Control(control) => control.catalog().level,
-            StateMachine::Witness { .. } => FeatureLevel::WITNESS_REPLICAS,
-        }
     }
 
     fn next_joint_change(&self, target: &TargetMembers) -> Option<MemberChange> {
@@ -185,29 +166,6 @@ impl Group {
         };
         let live = voters.iter().filter(is_live).count();
         2 * live > voters.len()
-    }
-
-    fn next_single_change(&self, target: &TargetMembers) -> Option<MemberChange> {
-        let conf = self.log().conf();
-        let voters = &target.voters;
-        let mut all = voters.iter().chain(&target.learners);
-        if let Some(new) = all.find(|id| !is_member(conf, id.0)) {
-            return Some(MemberChange::AddLearner(*new));
-        }
-        if let Some(ready) = voters
-            .iter()
-            .find(|id| !conf.voters.contains(&id.0) && self.is_caught_up(**id))
-        {
-            return Some(MemberChange::AddVoter(*ready));
-        }
-        if voters.iter().any(|id| !conf.voters.contains(&id.0)) {
-            return None;
-        }
-        let present = conf.voters.iter().chain(&conf.learners);
-        let mut surplus = present
-            .map(|id| ReplicaId(*id))
-            .filter(|id| !target.is_member(*id) && *id != self.replica);
-        surplus.next().map(MemberChange::Remove)
     }
 
     fn is_caught_up(&self, replica: ReplicaId) -> bool {

@@ -12,7 +12,7 @@
 //! the leader logs a no-op membership change after it has applied all earlier ones. A replica that
 //! has this entry has all committed entries.
 //!
-//! Releases before feature level `MEMBERS` do not support this entry. Until it is logged, the group
+//! Until this entry is logged, the group
 //! is *fragile*, and none of its disks may be replaced (`api::replica_health`).
 
 use std::collections::BTreeSet;

@@ -36,7 +36,6 @@ use super::{Group, ignore_raft_error};
 use crate::api::fast_path::{FastPathBody, FastPathMessage};
 use crate::api::inputs_outputs::Outputs;
 use crate::api::peer_message::PeerMessage;
-use crate::catalog::feature_level::FeatureLevel;
 use crate::ids::{ReplicaId, RequestId};
 use crate::node_context::NodeContext;
 use crate::time::Now;
@@ -120,12 +119,9 @@ impl Group {
     }
 }
 
-/// Whether the group spans zones, and all of its replicas support the fast paths.
+/// Whether the group spans zones, and this replica is not a witness.
 fn has_fast_paths(view: RaftView<'_>) -> bool {
-    view.id.spans_zones()
-        && view
-            .shard()
-            .is_some_and(|shard| shard.meta().feature_level >= FeatureLevel::WAN)
+    view.id.spans_zones() && view.shard().is_some()
 }
 
 fn send(view: RaftView<'_>, to: ReplicaId, body: FastPathBody, out: &mut Outputs) {

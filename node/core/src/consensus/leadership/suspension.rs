@@ -16,7 +16,6 @@ use std::collections::BTreeMap;
 use raft::StateRole;
 use raft::eraftpb::{Message, MessageType};
 
-use crate::catalog::feature_level::FeatureLevel;
 use crate::consensus::Group;
 use crate::consensus::conf_change::TargetMembers;
 use crate::consensus::witness::is_parked;
@@ -183,7 +182,6 @@ impl Group {
         }
 
         let is_idle = node.pulses.ticks() - self.suspension.log_end.1 >= self.election_ticks
-            && node.catalog.level >= FeatureLevel::PULSES
             && self.id != GroupId::CONTROL
             && !self.is_witness()
             && self.has_confirmed_members(target);

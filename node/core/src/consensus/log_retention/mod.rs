@@ -17,7 +17,6 @@ use raft::eraftpb::{Message, MessageType};
 
 use super::Group;
 use crate::api::catch_up::{CatchUp, CatchUpMethod, CatchUpTarget, CopyPosition};
-use crate::catalog::feature_level::FeatureLevel;
 use crate::ids::ReplicaId;
 use crate::limits::CAUGHT_UP_ENTRIES;
 use crate::time::Now;
@@ -42,10 +41,7 @@ impl Group {
     }
 
     fn can_retain_log(&self) -> bool {
-        let level = self
-            .complete_shard()
-            .map(|shard| shard.meta().feature_level);
-        level >= Some(FeatureLevel::LOG_RETENTION)
+        self.complete_shard().is_some()
     }
 
     fn update_member_positions(&mut self) {

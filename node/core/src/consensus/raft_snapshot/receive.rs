@@ -31,7 +31,6 @@ use crate::api::inputs_outputs::{OperatorNotice, Outputs};
 use crate::api::packed_records::PackedRecords;
 use crate::api::peer_message::PeerMessage;
 use crate::api::restart_reason::RestartReason;
-use crate::catalog::feature_level::FeatureLevel;
 use crate::consensus::log::is_member;
 use crate::consensus::page_install::PageInstall;
 use crate::consensus::witness::is_parked;
@@ -200,7 +199,7 @@ impl Group {
         if !receiver.is_erased {
             let keeps_state = is_complete
                 && !receiver.done
-                && node.catalog.level >= FeatureLevel::STAGED_SNAPSHOTS
+                && !node.is_below_floor()
                 && !node.config.injected_bugs.erase_before_snapshot.is_on();
             if keeps_state && !node.is_short_of_space() {
                 Mark::SnapshotPageStaged.reach();

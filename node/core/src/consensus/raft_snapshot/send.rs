@@ -13,7 +13,6 @@ use super::page_reads::{Page, PageSource, ranges_after};
 use super::page_window::PageWindow;
 use crate::api::catch_up::{CatchUp, CatchUpMethod, CatchUpTarget, CopyPosition};
 use crate::api::peer_message::{PeerMessage, RaftSnapshotMessage};
-use crate::catalog::feature_level::FeatureLevel;
 use crate::consensus::Group;
 use crate::error::Error;
 use crate::ids::{GroupId, NodeId};
@@ -318,7 +317,7 @@ impl SnapshotSenders {
                     snapshot,
                     after: page.after,
                     records: page.records,
-                    is_packed: node.catalog.level >= FeatureLevel::BULK_PAGES,
+                    is_packed: true,
                     done: page.end.is_none(),
                 });
             }

@@ -5,7 +5,6 @@
 //! it therefore logs a *loss marker* ([`Op::MarkOpIdsLost`]) with the timestamp up to which its
 //! record of op ids is incomplete. Forgotten leases are handled in `leader::leases::grace_period`.
 
-use crate::catalog::feature_level::FeatureLevel;
 use crate::consensus::Group;
 use crate::log::command::Op;
 use crate::shard::Shard;
@@ -22,7 +21,7 @@ impl Group {
     /// effect before the loss.
     pub(crate) fn is_loss_marker_pending(&self) -> bool {
         let has_marker = |shard: &Shard| shard.meta().ops_lost_before_ms > 0;
-        self.needs_loss_marker && !self.shard().is_some_and(has_marker)
+        self.disk_lost && !self.shard().is_some_and(has_marker)
     }
 
     /// Queues the loss marker (a log entry which records that earlier operations may have been
@@ -41,14 +40,10 @@ impl Group {
     /// group may have been forgotten. The group then knows those operations only if another zone
     /// reports them.
     ///
-    /// Returns false and queues nothing if the boundary timestamp cannot be determined yet, or if
-    /// the log's feature level is too low.
+    /// Returns false and queues nothing if the boundary timestamp cannot be determined yet.
     pub(in crate::consensus) fn mark_op_ids_lost(&mut self, op_id_time: OpIdClockReading) -> bool {
         let open_ms = op_id_time.now.mono_ns.saturating_sub(self.opened_ns) / MS;
-        let level = self.shard().map(|shard| shard.meta().feature_level);
-        let is_clock_synced = op_id_time.is_certain || open_ms >= OP_ID_CLOCK_SYNC_MS;
-        let can_mark =
-            is_clock_synced && level.is_some_and(|level| level >= FeatureLevel::AGREED_TIME);
+        let can_mark = op_id_time.is_certain || open_ms >= OP_ID_CLOCK_SYNC_MS;
         if can_mark {
             let before_ms = op_id_time.stamp_ms.saturating_sub(open_ms).max(1);
             self.enqueue(Op::MarkOpIdsLost { before_ms });

@@ -27,7 +27,7 @@ fn leader(conf: ConfState, followers: &[u64]) -> TestReplica {
     }
 
     replica.group.enqueue(Op::RaiseLevel {
-        level: FeatureLevel::MEMBERS,
+        level: FeatureLevel::FLOOR,
     });
     replica.turn();
     for follower in followers {
@@ -41,7 +41,7 @@ fn target(voters: &[u64]) -> TargetMembers {
     TargetMembers {
         voters: voters.iter().copied().map(ReplicaId).collect(),
         revision: 1,
-        is_reconfiguring: true,
+
         ..TargetMembers::default()
     }
 }

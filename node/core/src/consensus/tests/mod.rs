@@ -96,7 +96,7 @@ impl TestReplica {
         let mut context = TurnContext {
             now: Now::default(),
             is_clock_agreed: false,
-            level: crate::catalog::feature_level::FeatureLevel::default(),
+            level: crate::catalog::feature_level::FeatureLevel::FLOOR,
             bounds: &ConfigurableLimits::default(),
             observe: false,
             work: &mut work,

@@ -15,7 +15,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::replica_balancing::{AbsentNodes, replicas_per_node};
-use crate::catalog::feature_level::FeatureLevel;
 use crate::catalog::{Catalog, GroupRecord};
 use crate::config::InjectedBugs;
 use crate::ids::{GroupId, NodeId, ReplicaId};
@@ -38,7 +37,7 @@ pub(crate) fn next_replacements(
     bugs: InjectedBugs,
 ) -> Vec<ReplacementPlan> {
     let is_none_stalled = absent.down.is_empty() && absent.short_of_space.is_empty();
-    if catalog.level < FeatureLevel::NODE_REPLACEMENT || is_none_stalled {
+    if is_none_stalled {
         return Vec::new();
     }
     let groups = || {

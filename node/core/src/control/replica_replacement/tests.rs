@@ -46,7 +46,6 @@ fn catalog(nodes_per_zone: u64, mode: Mode) -> Catalog {
         ..Policy::default()
     };
     let mut catalog = initial_catalog(&seed, SHARDS, policy, 7, [0; 32], 9).unwrap();
-    catalog.level = FeatureLevel::NEWEST;
     nodes::reconcile(&mut catalog);
     catalog
 }

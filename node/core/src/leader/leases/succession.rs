@@ -11,7 +11,6 @@ use std::collections::BTreeMap;
 
 use super::LeaseTable;
 use crate::api::internal_requests::{InternalRequest, LeaseTimes};
-use crate::catalog::feature_level::FeatureLevel;
 use crate::consensus::Group;
 use crate::marks::Mark;
 use crate::node_context::NodeContext;
@@ -57,8 +56,7 @@ impl FinalDeadlines {
             term,
             remaining_ms: due_ns.into_iter().map(remaining).collect(),
         });
-        (node.catalog.level >= FeatureLevel::LEASE_TIMES)
-            .then(|| InternalCall::one_way(CallTarget::Leader(group.id), report))
+        Some(InternalCall::one_way(CallTarget::Leader(group.id), report))
     }
 }
 

@@ -35,7 +35,6 @@ use super::promotion_freeze::is_frozen;
 use super::{Mirrors, StorageKeyRange};
 use crate::api::internal_requests::InternalResponse;
 use crate::api::mirror::{MirrorPage, MirrorReceiveOrder, ShardMirrorReport};
-use crate::catalog::feature_level::FeatureLevel;
 use crate::catalog::mirror_placement::{has_mirror, mirror_replicas, zones_to_mirror};
 use crate::error::Error;
 use crate::ids::{KeyspaceId, ShardId};
@@ -90,8 +89,7 @@ pub(super) struct MirrorShard {
     partner: PartnerState,
     /// In a zone with standby replicas, the delay with which old generations are dropped.
     gc_delay: Option<GcDelay>,
-    /// Whether the feature level allows a first generation without a complete list of its changes.
-    skips_first_changes: bool,
+
     first_copy: Option<FirstCopy>,
     sweep: SweepCursor,
     rollback: SweepCursor,
@@ -346,7 +344,7 @@ impl Mirrors {
 
             let found = node.catalog.keyspaces.get(keyspace);
             mirror.keeps_tombstones = found.is_some_and(|found| found.predecessor.is_some());
-            mirror.skips_first_changes = node.catalog.level >= FeatureLevel::BULK_PAGES;
+
             let written = mirror.write_or_load(node, place, work)?;
             if let Some(state) = &written {
                 sync |= state.complete.last() != mirror.newest();

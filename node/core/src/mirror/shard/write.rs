@@ -49,7 +49,7 @@ impl MirrorShard {
         let Some(page) = self.prepare_page(place, page, work)? else {
             return Ok(None);
         };
-        let is_unlisted = self.skips_first_changes && self.newest().is_none();
+        let is_unlisted = self.newest().is_none();
         for (key, record) in page.records {
             if let Some((key, change)) =
                 change_record(place, page.generation, &key, &record, is_unlisted)
@@ -73,7 +73,7 @@ impl MirrorShard {
         work: &mut WriteWorkspace<'_>,
     ) -> Result<Option<MirrorShardRecord>, Error> {
         let is_continued = self.newest().is_none() && self.state.partial.is_some();
-        let written = if is_continued && self.skips_first_changes && !self.has_stale_partial() {
+        let written = if is_continued && !self.has_stale_partial() {
             self.continue_first_copy(node, place, work)?
         } else {
             self.first_copy = None;

@@ -201,7 +201,6 @@ fn partner_that_has_missed_very_many_generations_gets_all_their_changes() {
 #[test]
 fn scan_of_a_mirror_ends_its_page_among_deleted_keys() {
     use crate::api::request::{Query, ReadResult, ScanFilter};
-    use crate::catalog::feature_level::FeatureLevel;
 
     let (mut home, mut mirror) = (HomeShard::default(), TestMirror::new());
     let keys =
@@ -226,23 +225,22 @@ fn scan_of_a_mirror_ends_its_page_among_deleted_keys() {
         cut_ms: 0,
         age_ms: 0,
     };
-    for (level, is_cut) in [(FeatureLevel::NEWEST, true), (FeatureLevel::FIRST, false)] {
-        let sharding = crate::catalog::Sharding::by_key(u16::MAX);
-        let read = crate::mirror::serve(
-            &mirror.engine,
-            PLACE.keyspace,
-            sharding,
-            &query,
-            (stamp, level),
-            None,
-        );
-        let ReadResult::Page { keys, more } = read.unwrap().without_mirror_stamp() else {
-            panic!("not a page")
-        };
-        assert_eq!((keys.len(), more), (usize::from(is_cut), is_cut));
-        assert!(
-            keys.iter()
-                .all(|(_, set)| !set.has_live() && !set.is_empty())
-        );
-    }
+
+    let sharding = crate::catalog::Sharding::by_key(u16::MAX);
+    let read = crate::mirror::serve(
+        &mirror.engine,
+        PLACE.keyspace,
+        sharding,
+        &query,
+        stamp,
+        None,
+    );
+    let ReadResult::Page { keys, more } = read.unwrap().without_mirror_stamp() else {
+        panic!("not a page")
+    };
+    assert_eq!((keys.len(), more), (1, true));
+    assert!(
+        keys.iter()
+            .all(|(_, set)| !set.has_live() && !set.is_empty())
+    );
 }

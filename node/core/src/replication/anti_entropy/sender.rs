@@ -7,7 +7,6 @@
 use bytes::Bytes;
 
 use crate::api::peer_message::{RangeKeyHashes, ReplicationMessage};
-use crate::catalog::feature_level::FeatureLevel;
 use crate::config::BugSwitch;
 use crate::consensus::Proposer;
 use crate::error::Error;
@@ -205,7 +204,6 @@ impl EffectSender {
             hashed_bytes: 0,
             used_at: context.now,
             is_finished: false,
-            outlasts_leader: context.catalog.level >= FeatureLevel::LASTING_VIEWS,
         };
         self.views.insert(session, open);
         Ok(ReplicationMessage::AntiEntropyOpened { session, snapshot })

@@ -13,7 +13,6 @@ use meridian_storage::Read;
 
 use crate::api::replica_health::{ReplicaHealth, expected_groups};
 use crate::api::request::ZoneLag;
-use crate::catalog::feature_level::FeatureLevel;
 use crate::catalog::{Catalog, GroupRecord, Keyspace, Mode};
 use crate::error::Error;
 use crate::ids::{GroupId, NodeId};
@@ -63,9 +62,6 @@ pub type NodeReports = BTreeMap<NodeId, NodeReport>;
 /// The reason why a node may not be rebuilt now.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RebuildObstacle {
-    /// The cluster's feature level is too low.
-    #[error("the cluster's upgrade is not finished; to finish it: kv upgrade finish")]
-    UpgradePending,
     /// No other node can supply the data of this keyspace.
     #[error(
         "no other node can restore keyspace {0}; overwrite the damaged keys, promote a mirror, or restore a backup"
@@ -167,9 +163,6 @@ pub fn check_rebuild(
     reports: &NodeReports,
     now_ms: u64,
 ) -> Result<(), RebuildObstacle> {
-    if catalog.level < FeatureLevel::REBUILDS {
-        return Err(RebuildObstacle::UpgradePending);
-    }
     check_sources(catalog, node, cause, reports)?;
     let name = || name_of(catalog, node);
     let rebuilds = &catalog.rebuilds;

@@ -44,8 +44,7 @@ impl Cluster {
             mode,
             ..Policy::default()
         };
-        let mut catalog = initial_catalog(&seed, 1, policy, 7, [0; 32], 9).unwrap();
-        catalog.level = FeatureLevel::NEWEST;
+        let catalog = initial_catalog(&seed, 1, policy, 7, [0; 32], 9).unwrap();
         let nodes = catalog.nodes.keys();
         let mut reports: NodeReports = nodes.map(|node| (*node, NodeReport::default())).collect();
         reports.values_mut().next_back().unwrap().health.led = expected_groups(&catalog);

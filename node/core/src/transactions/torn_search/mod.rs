@@ -17,7 +17,6 @@ use meridian_causal::{Incarnation, ZoneId};
 
 use crate::api::request::Response;
 use crate::api::transaction_log::LogQuery;
-use crate::catalog::feature_level::FeatureLevel;
 use crate::catalog::losses::KeyspaceLosses;
 use crate::catalog::{Catalog, Keyspace};
 use crate::error::Error;
@@ -51,8 +50,6 @@ pub struct TornTransaction {
 /// A reason why a report may lack torn transactions.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Omission {
-    /// The cluster's feature level is too low to keep the records.
-    UpgradeUnfinished,
     /// An alter has replaced the groups that had the records.
     Altered,
     /// A retirement or a rebuild is still in progress.
@@ -108,10 +105,7 @@ impl TornSearch {
                 search.plan(catalog, keyspace, losses);
             }
             Some(_) => search.report.omissions.extend([Omission::Altered]),
-            None if catalog.level < FeatureLevel::TRANSACTION_LOG => search
-                .report
-                .omissions
-                .extend([Omission::UpgradeUnfinished]),
+
             None => {}
         }
         search

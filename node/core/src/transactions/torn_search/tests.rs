@@ -30,7 +30,7 @@ fn catalog_with(zones: &[u16]) -> Catalog {
         ..Keyspace::new(ID, "orders", 2, Policy::default())
     };
     Catalog {
-        level: FeatureLevel::NEWEST,
+        level: crate::catalog::feature_level::FeatureLevel::NEWEST,
         zones: zones
             .iter()
             .map(|zone| (ZoneId(*zone), format!("z{zone}")))
@@ -165,22 +165,15 @@ fn zone_that_does_not_respond_makes_the_report_incomplete_and_uncertain() {
 }
 
 #[test]
-fn report_is_incomplete_after_an_alter_and_before_an_upgrade() {
+fn report_is_incomplete_after_an_alter() {
     let mut altered = catalog_after_loss();
     altered.losses.get_mut(&ID).unwrap().keyspace = KeyspaceId(9);
-    let old = Catalog {
-        level: FeatureLevel::HANDOVER,
-        ..catalog_with(&[2, 3])
-    };
 
     assert_eq!(
         search(&altered, |_, _| None).omissions,
         [Omission::Altered].into()
     );
-    assert_eq!(
-        search(&old, |_, _| None).omissions,
-        [Omission::UpgradeUnfinished].into()
-    );
+
     assert_eq!(
         search(&catalog_with(&[2, 3]), |_, _| None),
         TornReport::default()

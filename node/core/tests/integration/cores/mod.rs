@@ -8,9 +8,9 @@ use meridian_causal::ZoneId;
 use meridian_core::api::inputs_outputs::OperatorNotice;
 use meridian_core::api::internal_requests::InternalResponse;
 use meridian_core::api::peer_message::{PeerMessage, ReplicationMessage};
-use meridian_core::api::request::{ControlRequest, Request, Response};
+use meridian_core::api::request::Response;
 use meridian_core::catalog::Policy;
-use meridian_core::catalog::feature_level::VersionAnnouncement;
+use meridian_core::catalog::feature_level::{FeatureLevel, VersionAnnouncement};
 use meridian_core::config::{
     ClusterSeed, ConfigurableLimits, CoreConfig, InjectedBugs, NodeSeed, TimingConfig, ZoneSeed,
 };
@@ -56,15 +56,6 @@ pub(crate) fn announce_release(cluster: &mut Cluster) {
     }
 }
 
-/// Raises the cluster's feature level to that of this release.
-pub(crate) fn finish_upgrade(cluster: &mut Cluster) {
-    announce_release(cluster);
-    let id = cluster.send_within(0, Request::Control(ControlRequest::UpgradeFinish), 1_000);
-    let response = cluster.take_response(id);
-    assert!(matches!(response, Some(Ok(_))), "{response:?}");
-    cluster.run(2_000);
-}
-
 /// The configuration of the nodes that are started from now on, and the faults of the network.
 #[derive(Default)]
 pub(crate) struct TestScript {
@@ -76,6 +67,9 @@ pub(crate) struct TestScript {
     pub(crate) core_count: u32,
     pub(crate) injected_bugs: InjectedBugs,
     pub(crate) bounds: ConfigurableLimits,
+    /// The newest level of the nodes, if they run an earlier release.
+    pub(crate) old_level: Option<FeatureLevel>,
+    pub(crate) by_hand: bool,
     /// Whether nodes behave as with `--join`. Such a node knows nothing about the cluster until it
     /// has received the cluster's metadata. A node beyond the initial ones always joins the last zone.
     pub(crate) is_joining: bool,
@@ -173,7 +167,11 @@ impl Script for TestScript {
                 ..TimingConfig::default()
             },
             bounds: self.bounds,
-            announcement: VersionAnnouncement::default(),
+            announcement: VersionAnnouncement {
+                level: self.old_level.unwrap_or(FeatureLevel::NEWEST),
+                manual_upgrade: self.by_hand,
+                ..VersionAnnouncement::default()
+            },
             observe: true,
             injected_bugs: self.injected_bugs,
         }

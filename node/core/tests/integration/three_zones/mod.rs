@@ -50,15 +50,10 @@ impl SimulatedZones {
         }
     }
 
-    /// Announces to every node that all nodes run this release, and raises the cluster's feature
-    /// level, which enables the release's new formats and behavior.
-    pub(crate) fn finish_upgrade(&mut self) {
-        cores::finish_upgrade(self);
-    }
-
-    /// Runs until the leaders have moved, which they do 20 s after an upgrade.
-    pub(crate) fn await_gathered_leaders(&mut self) {
-        self.run(30_000);
+    /// Tells every node that its links are connected, and lets the groups settle.
+    pub(crate) fn connect(&mut self) {
+        cores::announce_release(self);
+        self.run(2_000);
     }
 
     /// Announces to every node that all nodes run this release.

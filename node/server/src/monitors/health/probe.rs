@@ -9,7 +9,6 @@ use bytes::Bytes;
 use meridian_causal::ZoneId;
 use meridian_core::Error;
 use meridian_core::api::request::{GroupStatus, Query, Read, ReadLevel, Request, ShardRequest};
-use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_core::catalog::{Catalog, Keyspace, Mode};
 use meridian_core::ids::{GroupId, ShardId};
 use meridian_core::limits::REQUEST_ROUND_TRIPS;
@@ -148,12 +147,8 @@ impl<'a> ShardProbe<'a> {
             });
         }
 
-        let reason = if self.catalog.level >= FeatureLevel::WRITE_CHECKS {
-            let check = ShardRequest::WriteCheck { keyspace, shard };
-            self.send(calls, check.into()).await.err()?
-        } else {
-            self.local_rejection()?.reason
-        };
+        let check = ShardRequest::WriteCheck { keyspace, shard };
+        let reason = self.send(calls, check.into()).await.err()?;
         Some(Rejection {
             requests: Rejected::Writes,
             reason,

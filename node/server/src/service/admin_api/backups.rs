@@ -10,7 +10,6 @@ use meridian_core::api::request::{
 };
 use meridian_core::api::transaction::ViewHandle;
 use meridian_core::catalog::conflict_policy::ConflictPolicy;
-use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_core::catalog::users::Permission;
 use meridian_core::catalog::{Catalog, Keyspace};
 use meridian_core::error::{EffectStatus, Error};
@@ -105,28 +104,6 @@ fn stale_read(
         request: read.into(),
         authorized,
     })
-}
-
-/// Builds the request that starts a restore.
-///
-/// Nodes of earlier releases cannot restore into a last-writer-wins keyspace. While the cluster may
-/// still contain such nodes, according to its feature `level`, the keyspace is created with the
-/// default conflict policy, and the response reports that policy. The restoring client then sets
-/// the requested policy once the keyspace has its final name.
-fn restore_begin_request(
-    level: FeatureLevel,
-    create: KeyspaceCreate,
-    mut settings: KeyspaceSettings,
-) -> KeyspaceChange {
-    let only_conflicts = KeyspaceSettings {
-        conflicts: settings.conflicts,
-        ..KeyspaceSettings::default()
-    };
-    let is_default = settings.conflicts == Some(ConflictPolicy::default());
-    if settings == only_conflicts && (is_default || level < FeatureLevel::AGREED_TIME) {
-        settings.conflicts = None;
-    }
-    KeyspaceChange::restore(create).with_settings(settings)
 }
 
 /// Rejects a backup that would record the wrong sharding, because a restore would misplace its keys.
@@ -231,10 +208,7 @@ impl AdminService {
         let shards = Some(request.shards).filter(|shards| *shards > 0);
         let epoch = request.policy.as_ref().map_or(0, |policy| policy.epoch);
         let mut policy = keyspace_policy::from_wire(&catalog, "", request.policy)?;
-        // A node of an earlier release would store it as the epoch of the policy.
-        if catalog.level >= FeatureLevel::RESTORED_TOKENS {
-            policy.epoch = epoch;
-        }
+        policy.epoch = epoch;
         let create = KeyspaceCreate {
             name: request.name,
             shards: shards.map(SaturatingAs::saturating_as::<u16>),
@@ -242,8 +216,9 @@ impl AdminService {
             local_zone: self.calls.cluster.local.zone,
         };
 
-        let begin =
-            restore_begin_request(catalog.level, create, settings).with_hash_tags(has_hash_tags);
+        let begin = KeyspaceChange::restore(create)
+            .with_settings(settings)
+            .with_hash_tags(has_hash_tags);
         let result = self.calls.call(control_call(begin, authorized), timeout);
         let CoreResponse::KeyspaceCreated(id) = result.await.map_err(ApiError::from_core)? else {
             return Err(ApiError::unexpected_response());
@@ -299,12 +274,7 @@ impl AdminService {
         request: pb::RestoreLoadRequest,
         (authorized, timeout): AdminCtx,
     ) -> Result<pb::RestoreLoadResponse, ApiError> {
-        // The core would call the request invalid, which a client cannot tell from bad data.
         let catalog = self.calls.cluster.catalog();
-        if catalog.level < FeatureLevel::BULK_PAGES {
-            let unfinished = meridian_core::Error::NodesBehind { nodes: Vec::new() };
-            return Err(ApiError::from_core(unfinished));
-        }
 
         // A page has thousands of versions, and would delay the other calls of this thread.
         let convert = move || convert::restore_page_from_wire(&catalog, request);

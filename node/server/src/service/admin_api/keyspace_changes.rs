@@ -52,10 +52,7 @@ impl AdminService {
             request.policy.as_ref(),
             &request.settings,
         )?;
-        // Nodes of earlier releases do not understand a request that names a conflict policy.
-        settings
-            .conflicts
-            .take_if(|conflicts| *conflicts == ConflictPolicy::default());
+
         let separate = take_separate(&mut settings, catalog.level);
 
         let create = KeyspaceCreate {

@@ -34,6 +34,7 @@ use meridian_causal::ZoneId;
 use meridian_core::Error;
 use meridian_core::api::request::{ControlRequest, Request as CoreRequest};
 use meridian_core::catalog::Catalog;
+use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_core::catalog::users::Permission;
 use meridian_core::ids::NodeId;
 use meridian_proto::admin::v1 as pb;
@@ -104,16 +105,33 @@ impl AdminService {
 
     /// Completes an upgrade by raising the cluster's feature level. Returns the new level once this
     /// node has learned of it.
-    async fn finish_upgrade(&self, (authorized, timeout): AdminCtx) -> Result<u32, ApiError> {
+    async fn finish_upgrade(&self, ctx: AdminCtx) -> Result<u32, ApiError> {
+        let supported = self.calls.cluster.local.announcement.level;
+        if self.calls.cluster.catalog().level >= FeatureLevel::FLOOR {
+            return self.raise_level(supported, ctx).await;
+        }
+
+        self.raise_level(FeatureLevel::FLOOR, ctx).await?;
+        let raised = self.raise_level(supported, ctx).await;
+        raised.map_err(|error| error.with_effect(meridian_core::error::EffectStatus::Applied))
+    }
+
+    /// Raises the feature level by one step, which leads to `level`.
+    async fn raise_level(
+        &self,
+        level: FeatureLevel,
+        (authorized, timeout): AdminCtx,
+    ) -> Result<u32, ApiError> {
         let call = control_call(
             CoreRequest::Control(ControlRequest::UpgradeFinish),
             authorized,
         );
-        let result = self.calls.call(call, timeout).await;
-        result.map_err(ApiError::from_core)?;
-        let supported = self.calls.cluster.local.announcement.level;
+        self.calls
+            .call(call, timeout)
+            .await
+            .map_err(ApiError::from_core)?;
         let upgraded = self
-            .await_catalog(timeout, |catalog| catalog.level >= supported)
+            .await_catalog(timeout, |catalog| catalog.level >= level)
             .await?;
         Ok(upgraded.level.0)
     }
@@ -183,7 +201,7 @@ impl AdminService {
             zone: cluster.local.zone_name.clone(),
             node: cluster.local.name.clone(),
             moving: saturating_u32(meridian_core::remaining_moves(&catalog)),
-            dead_after_ms: node_failures::dead_after_ms(&catalog),
+            dead_after_ms: catalog.failures.dead_after_ms,
         };
         // Leaders are only hints, so those that do not fit are omitted. A client without a hint
         // sends its request to any node of the zone.

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use meridian_core::api::node_requests::NodeRequest;
 use meridian_core::catalog::Catalog;
-use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_core::catalog::node_failures::MaintenanceHold;
 use meridian_core::ids::NodeId;
 use meridian_core::limits::{HOLD_MS_MAX, RESTART_HOLD_MS};
@@ -34,15 +33,6 @@ pub(super) fn replacement_to_wire(catalog: &Catalog, node: NodeId) -> Option<pb:
 pub(super) fn held_until_ms(catalog: &Catalog, node: NodeId) -> u64 {
     let hold = catalog.failures.holds.get(&node);
     hold.map_or(0, |hold| hold.until_ms)
-}
-
-/// Returns the downtime after which a node is replaced, or 0 if no node is replaced.
-pub(super) fn dead_after_ms(catalog: &Catalog) -> u64 {
-    if catalog.level >= FeatureLevel::NODE_REPLACEMENT {
-        catalog.failures.dead_after_ms
-    } else {
-        0
-    }
 }
 
 impl AdminService {
@@ -79,7 +69,9 @@ impl AdminService {
         let is_alone = catalog
             .live_nodes(cluster.local.zone)
             .all(|node| node == cluster.local.id);
-        if is_alone || dead_after_ms(&catalog) == 0 || held_until_ms(&catalog, cluster.local.id) > 0
+        if is_alone
+            || catalog.failures.dead_after_ms == 0
+            || held_until_ms(&catalog, cluster.local.id) > 0
         {
             return Ok(());
         }

@@ -408,8 +408,7 @@ impl Nodes for AdminService {
         let required = catalog.groups_requiring(calls.cluster.local.id).count();
         let required = required.saturating_as::<u32>();
         let mut others = catalog.live_nodes(calls.cluster.local.zone);
-        let can_move = catalog.supports_membership_changes()
-            && others.any(|node| node != calls.cluster.local.id);
+        let can_move = others.any(|node| node != calls.cluster.local.id);
         Ok(Response::new(pb::NodeRestResponse {
             led,
             hold_error: hold_error.map_or_else(String::new, |error| error.message().to_owned()),

@@ -71,6 +71,12 @@ impl AdminService {
             store_bytes: self.store_bytes(),
             differences: calls.cluster.config_mismatches(),
             level: catalog.level.0,
+            upgrade_problem: calls.status.floor.problem().map(|(problem, advice)| {
+                pb::UpgradeProblem {
+                    problem,
+                    advice: advice.to_owned(),
+                }
+            }),
             level_known: calls.cluster.local.announcement.level.0,
             rise_by_hand: calls.cluster.local.announcement.manual_upgrade,
             refused: rejections_to_wire(&catalog, &health, false),
@@ -145,7 +151,11 @@ impl AdminService {
             Some(NodeFault::Stopping) => Some("the node is shutting down".to_owned()),
             Some(NodeFault::NotAdmitted | NodeFault::InvalidStore) => {
                 let waiting = || self.calls.links.join_wait_reason();
-                Some(status.store.invalid_reason().unwrap_or_else(waiting))
+                let reason = status
+                    .floor
+                    .wait_reason()
+                    .or_else(|| status.store.invalid_reason());
+                Some(reason.unwrap_or_else(waiting))
             }
             Some(fault) => Some(fault.describe().to_owned()),
             None if status.disk_space.condition() == NodeCondition::DiskFull => {

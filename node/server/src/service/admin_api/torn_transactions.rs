@@ -118,7 +118,6 @@ fn transaction_to_wire(found: TornTransaction) -> pb::TornTransaction {
 
 fn omission_to_wire(omission: &Omission) -> pb::TornOmission {
     let (reason, message) = match omission {
-        Omission::UpgradeUnfinished => ("UPGRADE_UNFINISHED", "the cluster keeps no records of transactions until its upgrade is finished".to_owned()),
         Omission::Altered => ("ALTERED", "the keyspace was altered after the loss, which discarded its records".to_owned()),
         Omission::Recovering => ("RECOVERING", "a retirement or a rebuild is still in progress; ask again when it has finished".to_owned()),
         Omission::ZoneUnavailable(zone) => ("ZONE_UNAVAILABLE", format!("zone {zone} did not return its records in time; check kv status, or raise --timeout")),

@@ -132,7 +132,11 @@ impl KvService {
         }
 
         let awaited = || (!status.is_member()).then(|| self.calls.links.join_wait_reason());
-        let reason = status.store.invalid_reason().or_else(awaited);
+        let reason = status
+            .floor
+            .wait_reason()
+            .or_else(|| status.store.invalid_reason())
+            .or_else(awaited);
         reason.map_or(Ok(()), |reason| Err(ApiError::not_admitted(reason)))
     }
 

@@ -4,7 +4,6 @@ use bytes::Bytes;
 use meridian_core::api::key_count::{CountKind, KeyCount};
 use meridian_core::api::request::{Query, Read, ReadLevel, ReadResult, Request, Response};
 use meridian_core::catalog::conflict_policy::ConflictPolicy;
-use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_core::catalog::users::Permission;
 use meridian_core::ids::ShardId;
 
@@ -56,7 +55,7 @@ impl KvService {
             Permission::Read,
             ProtectedResource::Keyspace(scope.keyspace),
         )?;
-        if catalog.level < FeatureLevel::KEY_COUNTS || self.is_mirrored(name) {
+        if self.is_mirrored(name) {
             return Ok(None);
         }
         let keyspace = scope.keyspace.id;

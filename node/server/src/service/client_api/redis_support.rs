@@ -1,7 +1,6 @@
 //! Additional `KvService` and `ShardOp` methods for the Redis front end, which calls the service in
 //! process: scans, checks of transaction conditions, replication status, and retries of writes.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -243,24 +242,6 @@ impl KvService {
         } else {
             0
         })
-    }
-
-    /// Returns the number of other zones that have received all of this zone's writes, in every
-    /// shard. Returns 0 if any shard does not respond.
-    pub async fn caught_up_zones(&self, keyspace: &str, timeout: Duration) -> usize {
-        let found = self.with_keyspace(keyspace, |keyspace| (keyspace.id, keyspace.shards));
-        let Some((id, shards)) = found else {
-            return 0;
-        };
-        let shard_ids = (0..shards).map(|shard| (id, ShardId(shard))).collect();
-        let mut caught_up_shards = BTreeMap::new();
-        for (_, lag) in self.calls.shard_lag(shard_ids, timeout).await {
-            *caught_up_shards.entry(lag.to).or_insert(0) += u16::from(lag.entries == 0);
-        }
-        caught_up_shards
-            .values()
-            .filter(|count| **count == shards)
-            .count()
     }
 
     /// Returns one page of a scan. If `dir_len` is set, keys are grouped like a directory listing,

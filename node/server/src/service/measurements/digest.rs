@@ -13,7 +13,6 @@ use meridian_core::Error;
 use meridian_core::api::read_levels::{AnnotatedRead, OnReplicaBehind, ShardSession};
 use meridian_core::api::request::{Query, Read, ReadLevel, ReadResult, Response, ShardDigest};
 use meridian_core::catalog::Mode;
-use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_core::ids::ShardId;
 use meridian_proto::admin::v1 as pb;
 
@@ -70,9 +69,7 @@ impl AdminService {
             };
             let pages = target.shards().zip(reads).filter_map(|(shard, mut read)| {
                 let from = cursors.get(&shard)?.clone();
-                if target.catalog.level >= FeatureLevel::BOUNDED_PAGES {
-                    read.query = Query::DigestPage { shard, from };
-                }
+                read.query = Query::DigestPage { shard, from };
                 Some((shard, read))
             });
 

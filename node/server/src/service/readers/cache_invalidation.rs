@@ -10,7 +10,6 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use meridian_core::api::cache_invalidation::{ChangePosition, InvalidatedKeys, InvalidationQuery};
 use meridian_core::api::request::{Query, Read, ReadLevel, ReadResult, Response};
-use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_core::catalog::users::Permission;
 use meridian_core::ids::ShardId;
 use meridian_core::limits::KEY_SIZE_BYTES_MAX;
@@ -41,9 +40,7 @@ pub(super) async fn poll_invalidations(
     let catalog = service.calls.cluster.catalog();
     let scope = ctx.scope(service, &catalog, &request.keyspace)?;
     authorize_prefix(&scope, &request.prefix)?;
-    if catalog.level < FeatureLevel::CACHES {
-        return Err(ApiError::caches_need_upgrade());
-    }
+
     if let Some(after) = decode_revision(&scope, &request.revision) {
         let wait = Duration::from_millis(request.wait_ms.into()).min(CACHE_POLL_WAIT_MAX);
         wait_for_change(service, &scope, &after, wait.min(ctx.timeout / 2)).await?;

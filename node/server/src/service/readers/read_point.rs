@@ -105,7 +105,7 @@ fn nearest_node(
         .chain(cluster.leader_of(keyspace, shard))
         .chain(replicas)
         .filter(|node| {
-            *node == cluster.local.id || cluster.reachability.unreachable_for(*node, None).is_none()
+            *node == cluster.local.id || cluster.reachability.unreachable_for(*node).is_none()
         });
     let mut nodes = candidates.filter_map(|node| catalog.nodes.get(&node));
     nodes

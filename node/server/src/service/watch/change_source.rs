@@ -5,12 +5,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use meridian_causal::ZoneId;
 use meridian_core::Error;
 use meridian_core::api::request::{Query, Read, ReadLevel, ReadResult, Response};
 use meridian_core::api::watch::{ChangesQuery, ChangesRequest};
 use meridian_core::catalog::Catalog;
-use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_core::ids::{GroupId, ShardId};
 use meridian_core::reads::watch::{self, WatchResult};
 
@@ -83,8 +81,7 @@ impl ChangeSource {
     ) -> Result<Vec<(ShardId, WatchResult)>, ApiError> {
         let (mut results, mut remote) = (Vec::new(), Vec::new());
         for (query, result) in self.read_local(catalog, queries).await? {
-            if result == WatchResult::NoReplica && self.may_query_other_nodes(catalog, query.group)
-            {
+            if result == WatchResult::NoReplica {
                 remote.push(query);
             } else {
                 self.pollers.remove(&query.group.shard);
@@ -95,14 +92,6 @@ impl ChangeSource {
             results.extend(self.read_remote(catalog, remote).await?);
         }
         Ok(results)
-    }
-
-    /// Returns whether a query for `group` is passed to the core. In a mirror zone it always is, so
-    /// that the watch fails with the core's permanent error if it cannot be served.
-    fn may_query_other_nodes(&self, catalog: &Catalog, group: GroupId) -> bool {
-        let is_mirrored =
-            ![ZoneId::GLOBAL, self.service.calls.cluster.local.zone].contains(&group.zone);
-        is_mirrored || catalog.level >= FeatureLevel::REMOTE_WATCHES
     }
 
     /// Executes the queries against this node's store. A replica that is leaving its group no longer

@@ -5,7 +5,6 @@ use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use meridian_core::api::watch::{ChangesRequest, WatchResult};
-use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_core::catalog::{GroupRecord, Keyspace};
 use meridian_core::ids::{KeyspaceId, ShardId};
 
@@ -26,7 +25,7 @@ pub(in crate::service) async fn history_starts(
     let mut starts = BTreeMap::new();
     let keyspaces: Vec<&Keyspace> = catalog.open_keyspaces().collect();
     for keyspace in keyspaces {
-        if catalog.level < FeatureLevel::CHANGE_FEED || Instant::now() >= deadline {
+        if Instant::now() >= deadline {
             break;
         }
         let mut shards = Vec::new();

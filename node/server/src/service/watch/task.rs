@@ -12,12 +12,10 @@ use meridian_core::api::watch::{
     ChangesQuery, ChangesRequest, WatchPageLimits, WatchResult, WatchSelection, WatchedChange,
 };
 use meridian_core::catalog::Catalog;
-use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_core::error::EffectStatus;
 use meridian_core::ids::{GroupId, ShardId};
 use meridian_core::limits::VALUE_SIZE_BYTES_MAX;
 use meridian_core::reads::feed_position::FeedPosition;
-use meridian_core::reads::watch::ChangePosition;
 use meridian_proto::kv::v1 as kv;
 use prost::Message as _;
 
@@ -139,15 +137,13 @@ impl WatchTask {
                 .await?;
         }
 
-        if self.catalog.level >= FeatureLevel::CHANGE_FEED {
-            let shards: Vec<ShardId> = self.groups.keys().copied().collect();
-            let pages = self.read_pages(&shards, CHECK_LIMITS).await?;
-            self.position.cursors.extend(
-                pages
-                    .into_iter()
-                    .map(|(shard, page, _)| (shard, page.through)),
-            );
-        }
+        let shards: Vec<ShardId> = self.groups.keys().copied().collect();
+        let pages = self.read_pages(&shards, CHECK_LIMITS).await?;
+        self.position.cursors.extend(
+            pages
+                .into_iter()
+                .map(|(shard, page, _)| (shard, page.through)),
+        );
 
         if self.from.is_empty() {
             self.send_events(Vec::new()).await?;
@@ -187,9 +183,6 @@ impl WatchTask {
         if let Some(successor) =
             open.find(|other| other.lineage == lineage && other.id != self.position.keyspace)
         {
-            if catalog.level < FeatureLevel::CHANGE_FEED {
-                return Err(ApiError::compacted());
-            }
             let shards = watched_shards(&catalog, successor, &self.selection);
             let position = self.position.continue_in(successor, shards.iter().copied());
             self.position = position.map_err(feed_revisions::mismatch_error)?;
@@ -249,22 +242,13 @@ impl WatchTask {
     /// Returns the query for a shard's next page, or `None` if the watch cannot continue.
     fn query(&mut self, shard: ShardId, limits: WatchPageLimits) -> Option<ChangesQuery> {
         let (group, selection) = (*self.groups.get(&shard)?, self.selection.clone());
-        let request = if self.catalog.level >= FeatureLevel::CHANGE_FEED {
-            ChangesRequest::Feed(Box::new(self.position.request(
-                &self.catalog,
-                group,
-                selection,
-                limits,
-            )?))
-        } else {
-            let after = self.position.cursors.get(&shard)?.position;
-            ChangesRequest::Page {
-                after,
-                selection,
-                limits,
-            }
-        };
-        Some(ChangesQuery { group, request })
+        let request = self
+            .position
+            .request(&self.catalog, group, selection, limits)?;
+        Some(ChangesQuery {
+            group,
+            request: ChangesRequest::Feed(Box::new(request)),
+        })
     }
 
     /// Sends a page of changes to the client, and returns whether the shard has more changes.
@@ -344,31 +328,11 @@ impl WatchTask {
     }
 }
 
-/// Returns the page in a result. Below feature level `CHANGE_FEED`, its cursors have only change numbers.
 fn into_page(group: GroupId, result: WatchResult) -> Result<FeedPage, ApiError> {
     match result {
         WatchResult::Feed(page) => Ok(*page),
-        WatchResult::Page {
-            changes,
-            through,
-            more,
-        } => {
-            let with_cursor = |event: WatchedChange| {
-                let position = ChangePosition {
-                    change: event.number,
-                    ..through
-                };
-                (event, FeedCursor::at(group, position))
-            };
-            Ok(FeedPage {
-                events: changes.into_iter().map(with_cursor).collect(),
-                through: FeedCursor::at(group, through),
-                more,
-                first_logged_ms: None,
-            })
-        }
         WatchResult::Compacted(_) => Err(ApiError::compacted()),
-        WatchResult::NoReplica | WatchResult::Inheritance(_) => {
+        WatchResult::Page { .. } | WatchResult::NoReplica | WatchResult::Inheritance(_) => {
             Err(ApiError::no_replica(group.shard))
         }
     }

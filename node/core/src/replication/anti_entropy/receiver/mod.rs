@@ -23,7 +23,6 @@ use rand::Rng;
 use crate::api::inputs_outputs::OperatorNotice;
 use crate::api::peer_message::{RangeKeyHashes, ReplicationMessage};
 use crate::api::restart_reason::RestartReason;
-use crate::catalog::feature_level::FeatureLevel;
 use crate::catalog::replication_peers::{find_peer, repair_sources};
 use crate::catalog::{Catalog, GroupRecord};
 use crate::consensus::{Group, Proposer};
@@ -36,7 +35,7 @@ use crate::replication::ReplicationContext;
 use crate::replication::anti_entropy::completed_rounds::CompletedRounds;
 use crate::replication::anti_entropy::join_queue::JoinQueue;
 use crate::replication::anti_entropy::range_queue::RangeQueue;
-use crate::replication::premature_ttl_repair::{EarlyExpiryRepair, can_revive_versions};
+use crate::replication::premature_ttl_repair::EarlyExpiryRepair;
 use crate::replication::receiver::EffectReceiver;
 use crate::replication::successor_seeding::{
     SeedingProgress, is_initial_copy, seed_mirror, seed_node,
@@ -153,7 +152,7 @@ impl AntiEntropyRound {
     ) -> Result<AntiEntropyPhase, Error> {
         let id = group.id;
         let is_mirror = seed_mirror(context.catalog, id) == Some(self.side);
-        if context.catalog.level >= FeatureLevel::KEY_COMPARISON && !is_mirror {
+        if !is_mirror {
             let differing = self.ranges.take_differing(context.engine, id)?;
             if !differing.is_empty() {
                 return Ok(AntiEntropyPhase::ComparingKeys(differing));
@@ -176,9 +175,7 @@ impl AntiEntropyRound {
         context: &ReplicationContext<'_>,
     ) -> Result<AntiEntropyPhase, Error> {
         let meta = group.shard().map(crate::shard::Shard::meta);
-        let can_stage = meta.is_some_and(|meta| {
-            meta.feature_level >= FeatureLevel::BULK_PAGES && meta.promotion_base.is_none()
-        });
+        let can_stage = meta.is_some_and(|meta| meta.promotion_base.is_none());
         let is_copy = can_stage
             && seed_mirror(context.catalog, group.id) != Some(self.side)
             && is_initial_copy(group, self.side, context.catalog)
@@ -555,13 +552,12 @@ fn with_join_options(
     side: ReplicationEndpoint,
     context: &ReplicationContext<'_>,
 ) -> Op {
-    if can_revive_versions(group)
-        && let Op::AntiEntropyJoin {
-            snapshot,
-            from,
-            to,
-            states,
-        } = op
+    if let Op::AntiEntropyJoin {
+        snapshot,
+        from,
+        to,
+        states,
+    } = op
     {
         let join = Box::new(AntiEntropyJoinAtOp {
             expires_after_ms: revival_threshold_ms(context),
@@ -570,9 +566,7 @@ fn with_join_options(
             to,
             states,
         });
-        let is_copy = context.catalog.level >= FeatureLevel::INITIAL_COPY
-            && is_initial_copy(group, side, context.catalog);
-        return if is_copy {
+        return if is_initial_copy(group, side, context.catalog) {
             Op::AntiEntropyCopy(join)
         } else {
             Op::AntiEntropyJoinAt(join)
