@@ -13,7 +13,7 @@ use wire::outcome::Outcome;
 use crate::client::SharedClientState;
 use crate::error::{Effect, Error, ErrorKind};
 use crate::failed_attempts::FailedAttempts;
-use crate::link::{OperationReply, payload_size};
+use crate::link::OperationReply;
 use crate::options::millis;
 use crate::rate_limit_wait::{RateLimitWait, await_turn};
 use crate::reason;
@@ -68,7 +68,7 @@ impl<'a> RetryLoop<'a> {
         scope: RoutingScope,
     ) -> Self {
         Self {
-            may_be_retry: op_id_mut(&mut operation).is_some_and(|op_id| op_id.is_some()),
+            may_be_retry: operation.op_id_mut().is_some_and(|op_id| op_id.is_some()),
             inner,
             keyspace,
             operation,
@@ -184,7 +184,7 @@ impl<'a> RetryLoop<'a> {
                 self.inner.refresh_soon();
             }
         }
-        let is_read_only = is_read(&self.operation);
+        let is_read_only = !self.operation.is_write();
         match result {
             Ok(reply) => {
                 self.record_leader(&routes, shard, &reply);
@@ -259,7 +259,7 @@ impl<'a> RetryLoop<'a> {
     /// Assigns an op id to a write that has none. The id contains a timestamp, which is obtained
     /// from `node`.
     async fn ensure_op_id(&mut self, node: &RouteNode, until: Instant) -> Result<(), Error> {
-        if let Some(op_id) = op_id_mut(&mut self.operation)
+        if let Some(op_id) = self.operation.op_id_mut()
             && op_id.is_none()
         {
             let stamp_ms = node.link.stamp_ms(until).await?;
@@ -313,7 +313,7 @@ impl<'a> RetryLoop<'a> {
     /// Moves a read to another zone if no replica in the client's zone has an intact copy. Returns
     /// whether the read was moved, which happens at most once.
     fn try_leave_corrupt_zone(&mut self, error: &Error) -> bool {
-        let can_leave = self.scope == RoutingScope::AnyZone && is_read(&self.operation);
+        let can_leave = self.scope == RoutingScope::AnyZone && !self.operation.is_write();
         if !can_leave || error.reason() != reason::CORRUPTION {
             return false;
         }
@@ -370,7 +370,9 @@ impl<'a> RetryLoop<'a> {
     /// Returns the error to report to the caller after the last attempt has failed with `error`.
     /// For a write, it includes the op id.
     fn finish(mut self, error: Error) -> Error {
-        let op_id = op_id_mut(&mut self.operation)
+        let op_id = self
+            .operation
+            .op_id_mut()
             .and_then(|op_id| op_id.as_ref())
             .and_then(OpId::from_wire);
         let error = self
@@ -407,23 +409,23 @@ fn is_lasting_quorum_loss(error: &Error, waited: Duration) -> bool {
 /// Rejects an operation that may exceed a node's message size limit. Sending it would close the
 /// stream and fail other operations.
 fn check_size(operation: &Operation) -> Result<(), Error> {
-    let bytes = payload_size(operation);
+    let bytes = operation.payload_bytes();
     if bytes <= OPERATION_BYTES_MAX {
         return Ok(());
     }
-    let reason = match operation {
+    let has_value = matches!(
+        operation,
         Operation::Put(_)
-        | Operation::ChangeFields(_)
-        | Operation::ChangeMembers(_)
-        | Operation::BoundedWrite(_) => reason::VALUE_TOO_LARGE,
-        Operation::Transact(_) | Operation::Validate(_) => reason::TRANSACTION_TOO_LARGE,
-        Operation::Get(_)
-        | Operation::Delete(_)
-        | Operation::Add(_)
-        | Operation::Expire(_)
-        | Operation::DescendingScan(_)
-        | Operation::ReservingGet(_)
-        | Operation::Scan(_) => reason::KEY_TOO_LARGE,
+            | Operation::ChangeFields(_)
+            | Operation::ChangeMembers(_)
+            | Operation::BoundedWrite(_)
+    );
+    let reason = if has_value {
+        reason::VALUE_TOO_LARGE
+    } else if matches!(operation, Operation::Transact(_) | Operation::Validate(_)) {
+        reason::TRANSACTION_TOO_LARGE
+    } else {
+        reason::KEY_TOO_LARGE
     };
     let message = format!(
         "request of {bytes} bytes exceeds the client's limit of {OPERATION_BYTES_MAX} bytes and was not sent"
@@ -433,44 +435,19 @@ fn check_size(operation: &Operation) -> Result<(), Error> {
 
 /// Returns whether a node may hold the operation until its deadline, while it waits for other zones.
 fn waits_for_other_zones(operation: &Operation) -> bool {
-    let level = match operation {
-        Operation::Put(put) => put.level,
-        Operation::Delete(delete) => delete.level,
-        Operation::Add(add) => add.level,
-        Operation::Expire(expire) => expire.level,
-        Operation::ChangeFields(change) => change.level,
-        Operation::ChangeMembers(change) => change.level,
-        Operation::BoundedWrite(bounded) => bounded.level(),
-        Operation::Transact(_) => None,
-        Operation::ReservingGet(_) => return true,
-        Operation::Get(_)
-        | Operation::Scan(_)
-        | Operation::DescendingScan(_)
-        | Operation::Validate(_) => {
-            return on_behind_policy(operation) == Some(wire::OnBehind::Wait.into());
-        }
-    };
-    level.is_some_and(|level| level.kind() != wire::write_level::Kind::Zone)
+    matches!(operation, Operation::ReservingGet(_))
+        || on_behind_policy(operation) == Some(wire::OnBehind::Wait.into())
+        || operation
+            .write_level()
+            .is_some_and(|level| level.kind() != wire::write_level::Kind::Zone)
 }
 
 /// Returns what a read at the session consistency level does if the replica lags behind the session
 /// (a [`wire::OnBehind`] value), or `None` for any other operation.
 fn on_behind_policy(operation: &Operation) -> Option<i32> {
-    let level = match operation {
-        Operation::Get(get) => get.level.as_ref(),
-        Operation::Scan(scan) | Operation::DescendingScan(scan) => scan.level.as_ref(),
-        Operation::Put(_)
-        | Operation::Delete(_)
-        | Operation::Add(_)
-        | Operation::Expire(_)
-        | Operation::ChangeFields(_)
-        | Operation::ChangeMembers(_)
-        | Operation::Transact(_)
-        | Operation::BoundedWrite(_)
-        | Operation::ReservingGet(_)
-        | Operation::Validate(_) => None,
-    };
-    let session = level.filter(|level| level.kind == i32::from(wire::read_level::Kind::Session));
+    let session = operation
+        .read_level()
+        .filter(|level| level.kind == i32::from(wire::read_level::Kind::Session));
     session.map(|level| level.on_behind)
 }
 
@@ -501,59 +478,19 @@ fn is_linearizable(level: wire::ReadLevel) -> bool {
     level.kind == i32::from(wire::read_level::Kind::Linearizable)
 }
 
-fn is_read(operation: &Operation) -> bool {
-    match operation {
-        Operation::Get(_)
-        | Operation::Scan(_)
-        | Operation::DescendingScan(_)
-        | Operation::ReservingGet(_)
-        | Operation::Validate(_) => true,
-        Operation::Put(_)
-        | Operation::Delete(_)
-        | Operation::Add(_)
-        | Operation::Expire(_)
-        | Operation::ChangeFields(_)
-        | Operation::ChangeMembers(_)
-        | Operation::BoundedWrite(_)
-        | Operation::Transact(_) => false,
-    }
-}
-
 /// Returns the key or shard by which an operation is routed, or `None` for scans and reads from a
 /// snapshot (`View`), which can go to any node.
 fn target_shard(operation: &Operation) -> Option<ShardRef<'_>> {
-    match operation {
-        Operation::Get(get) => get.view.is_empty().then_some(ShardRef::Key(&get.key)),
-        Operation::Put(put) => Some(ShardRef::Key(&put.key)),
-        Operation::Delete(delete) => Some(ShardRef::Key(&delete.key)),
-        Operation::Add(add) => Some(ShardRef::Key(&add.key)),
-        Operation::Expire(expire) => Some(ShardRef::Key(&expire.key)),
-        Operation::ChangeFields(change) => Some(ShardRef::Key(&change.key)),
-        Operation::ChangeMembers(change) => Some(ShardRef::Key(&change.key)),
-        Operation::Transact(transact) => shard_for_transact(transact),
-        Operation::Validate(validate) => shard_for_compare(&validate.compare),
-        Operation::BoundedWrite(bounded) => bounded.key().map(|key| ShardRef::Key(key)),
-        Operation::ReservingGet(get) => Some(ShardRef::Key(&get.key)),
-        Operation::Scan(_) | Operation::DescendingScan(_) => None,
-    }
-}
-
-/// Returns the field that holds a write's op id, or `None` for a read.
-fn op_id_mut(operation: &mut Operation) -> Option<&mut Option<wire::OpId>> {
-    match operation {
-        Operation::Put(put) => Some(&mut put.op_id),
-        Operation::Delete(delete) => Some(&mut delete.op_id),
-        Operation::Add(add) => Some(&mut add.op_id),
-        Operation::Expire(expire) => Some(&mut expire.op_id),
-        Operation::ChangeFields(change) => Some(&mut change.op_id),
-        Operation::ChangeMembers(change) => Some(&mut change.op_id),
-        Operation::Transact(transact) => Some(&mut transact.op_id),
-        Operation::BoundedWrite(bounded) => bounded.op_id_mut(),
-        Operation::Get(_)
-        | Operation::Scan(_)
-        | Operation::DescendingScan(_)
-        | Operation::ReservingGet(_)
-        | Operation::Validate(_) => None,
+    if let Operation::Transact(transact) = operation {
+        shard_for_transact(transact)
+    } else if let Operation::Validate(validate) = operation {
+        shard_for_compare(&validate.compare)
+    } else {
+        let reads_view = matches!(operation, Operation::Get(get) if !get.view.is_empty());
+        operation
+            .key()
+            .filter(|_| !reads_view)
+            .map(|key| ShardRef::Key(key))
     }
 }
 

@@ -32,13 +32,12 @@ pub mod peer {
     }
 }
 
-mod bounded_write;
 mod members;
+mod operation;
 pub mod proxy;
 pub mod retry;
 pub mod routing;
 pub mod trace;
-mod write_levels;
 
 /// The metadata key with which a kv.v1 call specifies the largest response that the client accepts,
 /// as a decimal number of bytes. The node returns an error instead of a larger response. The
@@ -46,12 +45,10 @@ mod write_levels;
 pub const MESSAGE_BYTES_MAX_KEY: &str = "message-bytes-max";
 
 /// The metadata key with which a `Watch`, `ViewOpen`, `LeaseAcquire` or `LeaseGet` call has a mirror
-/// zone forward it to the home zone, if the value is `1`. It is not a field of those requests,
-/// because released programs build them with complete struct literals.
+/// zone forward it to the home zone, if the value is `1`.
 pub const FORWARD_KEY: &str = "forward-to-home";
 
-/// The metadata key whose presence makes a watch report a large map instead of failing. It is not a
-/// field of the request, because released programs build that with a complete struct literal.
+/// The metadata key whose presence makes a watch report a large map instead of failing.
 pub const LARGE_MAPS_KEY: &str = "large-maps";
 
 /// The metadata key with which an admin.v1 call that injects a fault specifies the fault's

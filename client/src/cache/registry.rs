@@ -4,7 +4,6 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, Weak};
 
 use bytes::Bytes;
 use meridian_proto::kv::v1 as wire;
-use wire::action::Action;
 use wire::operation::Operation;
 
 use super::store::CacheStore;
@@ -54,24 +53,7 @@ impl CacheRegistry {
         {
             return Vec::new();
         }
-        match operation {
-            Operation::Put(wire::Put { key, .. })
-            | Operation::Delete(wire::Delete { key, .. })
-            | Operation::Add(wire::Add { key, .. })
-            | Operation::Expire(wire::Expire { key, .. })
-            | Operation::ChangeMembers(wire::ChangeMembers { key, .. })
-            | Operation::ChangeFields(wire::ChangeFields { key, .. }) => vec![key.clone()],
-            Operation::Transact(transact) => {
-                let actions = transact.then.iter().chain(&transact.otherwise);
-                actions.filter_map(written_key).cloned().collect()
-            }
-            Operation::BoundedWrite(bounded) => bounded.key().cloned().into_iter().collect(),
-            Operation::Get(_)
-            | Operation::Scan(_)
-            | Operation::DescendingScan(_)
-            | Operation::ReservingGet(_)
-            | Operation::Validate(_) => Vec::new(),
-        }
+        operation.written_keys().cloned().collect()
     }
 
     pub(crate) fn evict(&self, keyspace: &str, keys: &[Bytes]) {
@@ -84,18 +66,5 @@ impl CacheRegistry {
                 state.lock_store().evict(keys);
             }
         }
-    }
-}
-
-fn written_key(action: &wire::Action) -> Option<&Bytes> {
-    match action.action.as_ref()? {
-        Action::Put(wire::Put { key, .. })
-        | Action::Delete(wire::Delete { key, .. })
-        | Action::Add(wire::Add { key, .. })
-        | Action::Expire(wire::Expire { key, .. })
-        | Action::ChangeMembers(wire::ChangeMembers { key, .. })
-        | Action::ChangeFields(wire::ChangeFields { key, .. }) => Some(key),
-        Action::BoundedWrite(bounded) => bounded.key(),
-        Action::Get(_) => None,
     }
 }

@@ -33,8 +33,6 @@ use crate::verified_channel::{Dialer, VerifiedChannel};
 use operate_stream::OperateStream;
 use readiness::{Readiness, SLOW_RESPONSE, reports_unready};
 
-pub(crate) use operate_stream::payload_size;
-
 const OPEN_TIME_MAX: Duration = Duration::from_secs(3);
 /// How long after a node has failed the client prefers other nodes to it.
 const SUSPECT_TIME: Duration = Duration::from_millis(500);

@@ -12,11 +12,9 @@ use std::task::{Context, Poll};
 use std::time::Instant;
 
 use az::SaturatingAs;
-use bytes::Bytes;
 use futures::Stream;
 use meridian_proto::kv::v1 as wire;
 use meridian_proto::kv::v1::kv_client::KvClient;
-use prost::Message as _;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::timeout_at;
 use tonic::{Status, Streaming};
@@ -253,44 +251,10 @@ fn deliver(message: wire::OperateResponse, shared: &SharedStreamState) {
 }
 
 fn wire_payload_size(operation: &wire::Operation) -> usize {
-    operation.operation.as_ref().map_or(0, payload_size)
-}
-
-/// Returns the size of an operation's variable-length fields, in bytes.
-pub(crate) fn payload_size(operation: &Operation) -> usize {
-    let sum = |parts: &[&Bytes]| parts.iter().map(|part| part.len()).sum();
-    match operation {
-        Operation::Put(put) => {
-            let condition = put.context.len() + put.expected.len();
-            put.key.len() + put.value.len() + put.session.len() + condition
-        }
-        Operation::Delete(delete) => sum(&[
-            &delete.key,
-            &delete.context,
-            &delete.expected,
-            &delete.session,
-        ]),
-        Operation::Add(add) => sum(&[&add.key, &add.session]),
-        Operation::Expire(expire) => sum(&[&expire.key, &expire.session]),
-        Operation::ChangeFields(change) => prost::Message::encoded_len(change),
-        Operation::ChangeMembers(change) => prost::Message::encoded_len(change),
-        Operation::Get(get) => {
-            sum(&[&get.key, &get.session, &get.view])
-                + get
-                    .members
-                    .iter()
-                    .map(prost::Message::encoded_len)
-                    .sum::<usize>()
-        }
-        Operation::BoundedWrite(bounded) => bounded.encoded_len(),
-        Operation::ReservingGet(get) => get.encoded_len(),
-        Operation::Scan(scan) | Operation::DescendingScan(scan) => {
-            let range = sum(&[&scan.prefix, &scan.from, &scan.to]);
-            range + scan.page_token.len() + scan.session.len() + scan.view.len()
-        }
-        Operation::Transact(transact) => transact.encoded_len(),
-        Operation::Validate(validate) => validate.encoded_len(),
-    }
+    operation
+        .operation
+        .as_ref()
+        .map_or(0, Operation::payload_bytes)
 }
 
 /// The sending half of the gRPC stream. When the transport polls it, it batches queued operations

@@ -16,11 +16,14 @@ pub(crate) enum ShardRef<'a> {
 /// Returns the shard that decides whether the transaction commits (its anchor shard): that of the
 /// first written key, or else of the first comparison, or else of the first key that is read.
 pub(crate) fn shard_for_transact(transact: &wire::Transact) -> Option<ShardRef<'_>> {
-    let actions = || transact.then.iter().chain(&transact.otherwise);
-    let written = actions().find_map(|action| shard_for_action(action, ReadActions::Skipped));
+    let written = transact.written_keys().next().map(|key| ShardRef::Key(key));
     written
         .or_else(|| shard_for_compare(&transact.compare))
-        .or_else(|| actions().find_map(|action| shard_for_action(action, ReadActions::Included)))
+        .or_else(|| {
+            Some(ShardRef::Key(
+                transact.actions().find_map(wire::Action::key)?,
+            ))
+        })
 }
 
 /// Returns the shard of the key or range that the first of a transaction's conditions checks.
@@ -34,26 +37,6 @@ pub(crate) fn shard_for_compare(compare: &[wire::Compare]) -> Option<ShardRef<'_
         Compare::Context(expected) => ShardRef::Key(&expected.key),
         Compare::Members(expected) => ShardRef::Key(&expected.key),
     })
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum ReadActions {
-    Included,
-    Skipped,
-}
-
-fn shard_for_action(action: &wire::Action, reads: ReadActions) -> Option<ShardRef<'_>> {
-    use wire::action::Action;
-    match action.action.as_ref()? {
-        Action::Get(get) => (reads == ReadActions::Included).then_some(ShardRef::Key(&get.key)),
-        Action::Put(put) => Some(ShardRef::Key(&put.key)),
-        Action::Delete(delete) => Some(ShardRef::Key(&delete.key)),
-        Action::Add(add) => Some(ShardRef::Key(&add.key)),
-        Action::Expire(expire) => Some(ShardRef::Key(&expire.key)),
-        Action::ChangeFields(change) => Some(ShardRef::Key(&change.key)),
-        Action::ChangeMembers(change) => Some(ShardRef::Key(&change.key)),
-        Action::BoundedWrite(bounded) => bounded.key().map(|key| ShardRef::Key(key)),
-    }
 }
 
 #[cfg(test)]

@@ -147,7 +147,15 @@ impl MockNodeState {
                 )
             }
             // The mock does not implement these actions in transactions.
-            Action::BoundedWrite(bounded) => (bounded.key().unwrap().clone(), None),
+            bounded @ Action::BoundedWrite(_) => (
+                kv::Action {
+                    action: Some(bounded),
+                }
+                .key()
+                .unwrap()
+                .clone(),
+                None,
+            ),
             Action::Add(kv::Add { key, .. })
             | Action::Expire(kv::Expire { key, .. })
             | Action::ChangeMembers(kv::ChangeMembers { key, .. })

@@ -67,23 +67,8 @@ fn op_ids(node: &MockNode) -> Vec<Option<kv::OpId>> {
         .collect()
 }
 
-fn op_id(operation: kv::operation::Operation) -> Option<kv::OpId> {
-    use kv::operation::Operation;
-    match operation {
-        Operation::Put(put) => put.op_id,
-        Operation::Delete(delete) => delete.op_id,
-        Operation::Add(add) => add.op_id,
-        Operation::Expire(expire) => expire.op_id,
-        Operation::ChangeFields(change) => change.op_id,
-        Operation::ChangeMembers(change) => change.op_id,
-        Operation::Transact(transact) => transact.op_id,
-        Operation::BoundedWrite(mut bounded) => bounded.op_id_mut()?.take(),
-        Operation::Get(_)
-        | Operation::ReservingGet(_)
-        | Operation::Scan(_)
-        | Operation::DescendingScan(_)
-        | Operation::Validate(_) => None,
-    }
+fn op_id(mut operation: kv::operation::Operation) -> Option<kv::OpId> {
+    operation.op_id_mut()?.take()
 }
 
 #[tokio::test]

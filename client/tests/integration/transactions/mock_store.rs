@@ -223,7 +223,15 @@ impl MockStore {
                 self.set(add.key.clone(), Some((current + add.by).to_string().into()));
                 (add.key, written())
             }
-            Action::BoundedWrite(bounded) => (bounded.key().unwrap().clone(), written()),
+            bounded @ Action::BoundedWrite(_) => (
+                kv::Action {
+                    action: Some(bounded),
+                }
+                .key()
+                .unwrap()
+                .clone(),
+                written(),
+            ),
             Action::Expire(expire) => (expire.key, written()),
             Action::ChangeFields(change) => (change.key, written()),
             Action::ChangeMembers(change) => (change.key, written()),

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use meridian_node_server::service::{ShardOp, WireResponse};
 use meridian_proto::kv::v1 as kv;
+use meridian_proto::kv::v1::operation::Operation;
 
 use super::KeyspaceClient;
 use super::scan::KeyListing;
@@ -48,7 +49,7 @@ impl KeyspaceClient<'_> {
             ..kv::Get::default()
         };
         let response = self
-            .execute_one(ShardOp::Get(get))
+            .execute_one(ShardOp::Client(Operation::Get(get)))
             .await
             .map_err(|error| errors::from_service(&error))?;
         let WireResponse::Get(get) = response else {

@@ -103,6 +103,8 @@ impl LastWrite {
 
 #[cfg(test)]
 mod tests {
+    use meridian_proto::kv::v1::operation::Operation;
+
     use super::*;
 
     fn op_id() -> kv::OpId {
@@ -113,11 +115,11 @@ mod tests {
     }
 
     fn put() -> ShardOp {
-        ShardOp::Put(kv::Put {
+        ShardOp::Client(Operation::Put(kv::Put {
             key: "k".into(),
             value: vec![1; 1 << 20].into(),
             ..kv::Put::default()
-        })
+        }))
     }
 
     fn written() -> AwaitedWrite {
@@ -136,7 +138,7 @@ mod tests {
         let AwaitedWrite::Operation { op, .. } = written() else {
             unreachable!("one write")
         };
-        let ShardOp::Put(kept) = *op else {
+        let ShardOp::Client(Operation::Put(kept)) = *op else {
             unreachable!("of the same kind")
         };
         assert_eq!((kept.key, kept.op_id), ("k".into(), Some(op_id())));

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use meridian_node_server::api_error::ApiError;
 use meridian_node_server::service::{ShardOp, WireResponse};
 use meridian_proto::kv::v1 as kv;
+use meridian_proto::kv::v1::operation::Operation;
 
 use super::KeyspaceClient;
 
@@ -23,7 +24,7 @@ impl KeyspaceClient<'_> {
             members: vec![op],
             ..kv::Get::default()
         };
-        self.only_result(ShardOp::Get(get)).await
+        self.only_result(ShardOp::Client(Operation::Get(get))).await
     }
 
     pub(crate) async fn change_members(&self, key: &Bytes, op: kv::MemberOp) -> MemberOutcome {
@@ -32,7 +33,8 @@ impl KeyspaceClient<'_> {
             ops: vec![op],
             ..kv::ChangeMembers::default()
         };
-        self.only_result(ShardOp::ChangeMembers(change)).await
+        self.only_result(ShardOp::Client(Operation::ChangeMembers(change)))
+            .await
     }
 
     async fn only_result(&self, op: ShardOp) -> MemberOutcome {

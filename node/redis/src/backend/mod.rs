@@ -37,6 +37,7 @@ use meridian_node_server::limits::BATCH_OPERATIONS_MAX;
 use meridian_node_server::redis_state::RedisState;
 use meridian_node_server::service::{CallContext, KvService, ShardOp, WireResponse};
 use meridian_proto::kv::v1 as kv;
+use meridian_proto::kv::v1::operation::Operation;
 
 use crate::limits::{
     REDIS_ALTER_TIME, REDIS_EXTRA_TIME_MAX, REDIS_ITEMS_WITHOUT_EXTRA_TIME, REDIS_TIME_PER_ITEM,
@@ -209,20 +210,20 @@ impl<'a> KeyspaceClient<'a> {
 
     /// Adapts a plain read to a zone that an alter has turned into a mirror since the read was built.
     fn for_mirror(&self, op: &ShardOp) -> Option<ShardOp> {
-        let ShardOp::Get(
+        let ShardOp::Client(Operation::Get(
             get @ kv::Get {
                 level: None,
                 stamped: false,
                 ..
             },
-        ) = op
+        )) = op
         else {
             return None;
         };
-        Some(ShardOp::Get(kv::Get {
+        Some(ShardOp::Client(Operation::Get(kv::Get {
             level: Some(self.mirror_read_level()?),
             ..get.clone()
-        }))
+        })))
     }
 
     /// Executes one operation and returns its result.
@@ -334,10 +335,10 @@ mod tests {
     use super::*;
 
     fn put(key: &'static str) -> ShardOp {
-        ShardOp::Put(kv::Put {
+        ShardOp::Client(Operation::Put(kv::Put {
             key: key.into(),
             ..kv::Put::default()
-        })
+        }))
     }
 
     fn retryable_error(effect: kv::Effect, reason: &str) -> OpResult {

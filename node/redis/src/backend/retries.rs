@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use meridian_node_server::service::ShardOp;
 use meridian_proto::kv::v1 as kv;
+use meridian_proto::kv::v1::operation::Operation;
 use meridian_proto::retry::Attempts;
 
 /// The minimum delay between two attempts.
@@ -50,8 +51,7 @@ impl OperationRetries {
 pub(super) fn allow_retry_after_lock(op: &ShardOp, error: &mut kv::Error) {
     let is_exists =
         |compare: &kv::Compare| matches!(compare.compare, Some(kv::compare::Compare::Exists(_)));
-    let is_independent =
-        matches!(op, ShardOp::Transact(txn) if matches!(&*txn.compare, [only] if is_exists(only)));
+    let is_independent = matches!(op, ShardOp::Client(Operation::Transact(txn)) if matches!(&*txn.compare, [only] if is_exists(only)));
     error.retryable |= is_independent && error.reason == "CONFLICT";
 }
 
@@ -132,10 +132,10 @@ mod tests {
             compare: Some(kv::compare::Compare::Exists("k".into())),
         };
         for (compare, is_retried) in [(exists, true), (kv::Compare::default(), false)] {
-            let op = ShardOp::Transact(kv::Transact {
+            let op = ShardOp::Client(Operation::Transact(kv::Transact {
                 compare: vec![compare],
                 ..kv::Transact::default()
-            });
+            }));
             let mut conflict = error("CONFLICT", kv::Effect::None, false);
             allow_retry_after_lock(&op, &mut conflict);
             assert_eq!(

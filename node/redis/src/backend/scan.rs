@@ -7,6 +7,7 @@ use meridian_core::api::redis_script_keys::{self, is_script_key};
 use meridian_node_server::redis_state::glob;
 use meridian_node_server::service::{CallContext, ShardOp};
 use meridian_proto::kv::v1 as kv;
+use meridian_proto::kv::v1::operation::Operation;
 
 use super::scan_cursors::{ScanCursors, ScanPosition};
 use super::{KeyspaceClient, OpResult};
@@ -300,11 +301,11 @@ impl KeyspaceClient<'_> {
             let mut page = page.map_err(|reply| to_reply(reply, has_deleted))?;
             page.entries.retain(|entry| should_delete(&entry.key));
             let delete = |entry: kv::Entry| {
-                ShardOp::Delete(kv::Delete {
+                ShardOp::Client(Operation::Delete(kv::Delete {
                     key: entry.key,
                     intent: kv::Intent::Overwrite.into(),
                     ..kv::Delete::default()
-                })
+                }))
             };
             let deletes: Vec<ShardOp> = page.entries.into_iter().map(delete).collect();
             let results = self.with_new_deadline().execute_all(&deletes).await;

@@ -8,6 +8,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use bytes::Bytes;
 use meridian_node_server::service::{ShardOp, WireResponse};
 use meridian_proto::kv::v1 as kv;
+use meridian_proto::kv::v1::operation::Operation;
 
 use super::args::CommandArgs;
 use super::set::parse_expiry;
@@ -43,7 +44,7 @@ impl SiblingCommand {
             .ok_or_else(|| self.syntax_error())?;
         let key = args.key().clone();
         if self == Self::Get {
-            return Ok(ShardOp::Get(kv::Get {
+            return Ok(ShardOp::Client(Operation::Get(kv::Get {
                 key,
                 level: options
                     .level
@@ -52,26 +53,26 @@ impl SiblingCommand {
                     .or(default_level),
                 every_version: options.includes_hidden,
                 ..kv::Get::default()
-            }));
+            })));
         }
 
         let (intent, context) = options.context.ok_or_else(|| self.syntax_error())?;
         let (intent, context) = (intent.into(), parse_context(context)?);
         let level = options.level.map(parse_write_level).transpose()?;
         if self == Self::Delete {
-            return Ok(ShardOp::Delete(kv::Delete {
+            return Ok(ShardOp::Client(Operation::Delete(kv::Delete {
                 key,
                 intent,
                 context,
                 level,
                 ..kv::Delete::default()
-            }));
+            })));
         }
 
         let expiry = options
             .expiry
             .map(|(unit, time)| parse_expiry(unit, time, "kv.put", now_ms));
-        Ok(ShardOp::Put(kv::Put {
+        Ok(ShardOp::Client(Operation::Put(kv::Put {
             key,
             value: args.at(2).clone(),
             intent,
@@ -79,7 +80,7 @@ impl SiblingCommand {
             level,
             expires_at_ms: expiry.transpose()?.unwrap_or(0),
             ..kv::Put::default()
-        }))
+        })))
     }
 
     /// Returns `None` if an option is unknown, repeated or incomplete.

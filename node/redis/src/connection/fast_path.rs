@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use meridian_node_server::service::{ShardOp, WireResponse};
 use meridian_proto::kv::v1 as kv;
+use meridian_proto::kv::v1::operation::Operation;
 
 use crate::backend::OpResult;
 use crate::commands::{
@@ -59,7 +60,12 @@ pub(super) fn translate(
     let (name, args) = (args.first()?, CommandArgs(args));
     let key = args.key().clone();
     let fast = |op, format| Some(FastPathCommand { op, format });
-    let add = |by| fast(ShardOp::Add(add_op(key.clone(), by)), ReplyFormat::Sum);
+    let add = |by| {
+        fast(
+            ShardOp::Client(Operation::Add(add_op(key.clone(), by))),
+            ReplyFormat::Sum,
+        )
+    };
     match args.0.len() {
         2 if is_keyword(name, "get") => {
             let get = kv::Get {
@@ -67,7 +73,7 @@ pub(super) fn translate(
                 level,
                 ..kv::Get::default()
             };
-            fast(ShardOp::Get(get), ReplyFormat::Value)
+            fast(ShardOp::Client(Operation::Get(get)), ReplyFormat::Value)
         }
         2 if is_keyword(name, "incr") => add(1),
         2 if is_keyword(name, "decr") => add(-1),
@@ -105,18 +111,18 @@ fn translate_member_command(
         return None;
     }
     let op = if ops.iter().any(kv::MemberOp::is_write) {
-        ShardOp::ChangeMembers(kv::ChangeMembers {
+        ShardOp::Client(Operation::ChangeMembers(kv::ChangeMembers {
             key,
             ops,
             ..kv::ChangeMembers::default()
-        })
+        }))
     } else {
-        ShardOp::Get(kv::Get {
+        ShardOp::Client(Operation::Get(kv::Get {
             key,
             level,
             members: ops,
             ..kv::Get::default()
-        })
+        }))
     };
     Some(FastPathCommand {
         op,
@@ -160,7 +166,7 @@ fn translate_hash_write(key: Bytes, args: CommandArgs<'_>) -> Option<FastPathCom
         }
         _ => return None,
     };
-    let op = ShardOp::ChangeFields(change_fields_op(key, changes));
+    let op = ShardOp::Client(Operation::ChangeFields(change_fields_op(key, changes)));
     Some(FastPathCommand { op, format })
 }
 
@@ -186,14 +192,14 @@ fn delete_op(key: Bytes) -> ShardOp {
     let action = |action| kv::Action {
         action: Some(action),
     };
-    ShardOp::Transact(kv::Transact {
+    ShardOp::Client(Operation::Transact(kv::Transact {
         compare: vec![kv::Compare {
             compare: Some(compare),
         }],
         then: vec![action(delete)],
         otherwise: vec![action(get)],
         op_id: None,
-    })
+    }))
 }
 
 /// Translates `EXPIRE` or `PEXPIRE`. Returns `None` if the expiry time has passed, because the
@@ -206,11 +212,11 @@ fn translate_expire(
 ) -> Option<FastPathCommand> {
     let expires_at_ms = u64::try_from(unit.to_unix_ms(args.at(2), now_ms).ok()??).ok()?;
     (expires_at_ms > now_ms).then(|| FastPathCommand {
-        op: ShardOp::Expire(kv::Expire {
+        op: ShardOp::Client(Operation::Expire(kv::Expire {
             key,
             expires_at_ms,
             ..kv::Expire::default()
-        }),
+        })),
         format: ReplyFormat::ConditionHeld,
     })
 }
@@ -245,7 +251,7 @@ fn translate_set(key: Bytes, args: CommandArgs<'_>, now_ms: u64) -> Option<FastP
         ..kv::Put::default()
     };
     Some(FastPathCommand {
-        op: ShardOp::Put(put),
+        op: ShardOp::Client(Operation::Put(put)),
         format,
     })
 }

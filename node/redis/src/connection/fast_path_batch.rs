@@ -46,6 +46,7 @@ impl FastPathBatch {
 mod tests {
     use super::*;
     use meridian_proto::kv::v1 as kv;
+    use meridian_proto::kv::v1::operation::Operation;
 
     fn batch(ops: Vec<ShardOp>) -> FastPathBatch {
         FastPathBatch {
@@ -55,24 +56,28 @@ mod tests {
     }
 
     fn get(key: &'static str) -> ShardOp {
-        ShardOp::Get(kv::Get {
+        ShardOp::Client(Operation::Get(kv::Get {
             key: key.into(),
             ..kv::Get::default()
-        })
+        }))
     }
 
     fn put(key: &'static str) -> ShardOp {
-        ShardOp::Put(kv::Put {
+        ShardOp::Client(Operation::Put(kv::Put {
             key: key.into(),
             ..kv::Put::default()
-        })
+        }))
     }
 
     #[test]
     fn read_and_write_of_the_same_key_conflict() {
         assert!(batch(vec![put("a")]).conflicts_with(&get("a")));
         assert!(batch(vec![put("b"), get("a")]).conflicts_with(&put("a")));
-        assert!(batch(vec![put("a")]).conflicts_with(&ShardOp::Transact(kv::Transact::default())));
+        assert!(
+            batch(vec![put("a")]).conflicts_with(&ShardOp::Client(Operation::Transact(
+                kv::Transact::default()
+            )))
+        );
     }
 
     #[test]

@@ -11,6 +11,7 @@ use meridian_node_server::access::Permissions;
 use meridian_node_server::redis_state::script_files::script_name;
 use meridian_node_server::service::{ShardOp, WireResponse};
 use meridian_proto::kv::v1 as kv;
+use meridian_proto::kv::v1::operation::Operation;
 
 use crate::RedisFrontend;
 use crate::backend::KeyspaceClient;
@@ -51,7 +52,9 @@ impl RedisFrontend {
             ..kv::Get::default()
         };
         let database = self.writable_databases().next()?;
-        let result = database.execute_one(ShardOp::Get(get)).await;
+        let result = database
+            .execute_one(ShardOp::Client(Operation::Get(get)))
+            .await;
         let result = result.inspect_err(|error| {
             tracing::debug!(
                 error.message,
@@ -125,7 +128,7 @@ impl RedisFrontend {
                 };
                 let deleted = database
                     .with_new_deadline()
-                    .execute_one(ShardOp::Delete(delete))
+                    .execute_one(ShardOp::Client(Operation::Delete(delete)))
                     .await;
                 deleted.map_err(|error| errors::from_service(&error))?;
             }

@@ -8,6 +8,7 @@ use meridian_causal::parse_integer;
 use meridian_node_server::api_error::ApiError;
 use meridian_node_server::service::{ShardOp, WireResponse};
 use meridian_proto::kv::v1 as kv;
+use meridian_proto::kv::v1::operation::Operation;
 
 use super::dependencies::Dependencies;
 use super::steps::TxnStep;
@@ -62,7 +63,10 @@ impl KeyspaceClient<'_> {
         overlay: &TxnOverlay,
     ) -> Result<CommitOutcome, Reply> {
         let has_blind_adds = overlay.blind_keys().next().is_some();
-        match self.execute_one(ShardOp::Transact(transact)).await {
+        match self
+            .execute_one(ShardOp::Client(Operation::Transact(transact)))
+            .await
+        {
             Ok(WireResponse::Transact(response))
                 if has_blind_adds && response.results.is_empty() =>
             {

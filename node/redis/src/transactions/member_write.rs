@@ -5,6 +5,7 @@ use bytes::Bytes;
 use meridian_node_server::service::{ShardOp, WireResponse};
 use meridian_proto::kv::v1 as kv;
 use meridian_proto::kv::v1::member_op::Action;
+use meridian_proto::kv::v1::operation::Operation;
 
 use super::outcome::TxnOutcome;
 use super::steps::TxnStep;
@@ -36,7 +37,10 @@ impl KeyspaceClient<'_> {
             return Ok(None);
         }
 
-        let mut results = match self.execute_one(ShardOp::ChangeMembers(change)).await {
+        let mut results = match self
+            .execute_one(ShardOp::Client(Operation::ChangeMembers(change)))
+            .await
+        {
             Ok(WireResponse::Write(write)) => write.results.into_iter(),
             Ok(_) => Vec::new().into_iter(),
             Err(error) if error.effect() == kv::Effect::None && !error.retryable => {

@@ -15,6 +15,7 @@ use meridian_node_server::api_error::ApiError;
 use meridian_node_server::limits::REDIS_SCRIPT_MEMORY_MAX;
 use meridian_node_server::service::{ShardOp, WireResponse};
 use meridian_proto::kv::v1 as kv;
+use meridian_proto::kv::v1::operation::Operation;
 
 use super::injected_bugs::INJECTED_BUGS;
 use crate::backend::{KeyspaceClient, OpResult, check_memory, memory_budget};
@@ -151,7 +152,7 @@ impl ReadSet {
             .map(|key| self.fields.get(key).cloned().unwrap_or_default())
             .collect();
         let get = |(key, request): (&Bytes, &Arc<FieldRequest>)| {
-            ShardOp::Get(if request.ops.is_empty() {
+            ShardOp::Client(Operation::Get(if request.ops.is_empty() {
                 get_op(
                     &template,
                     key,
@@ -162,7 +163,7 @@ impl ReadSet {
                     members: request.ops.clone(),
                     ..get_op(&template, key, None)
                 }
-            })
+            }))
         };
         let gets: Vec<ShardOp> = keys.iter().zip(&requests).map(get).collect();
         for ((key, request), result) in keys
@@ -305,7 +306,10 @@ impl ReadSet {
         // Mirrors return complete values, so read only a few keys at
         // a time to bound memory use.
         for batch in keys.chunks(REDIS_SCRIPT_MEMORY_MAX / VALUE_SIZE_BYTES_MAX) {
-            let found = read_keys(backend, &template, batch, ShardOp::Get).await?;
+            let found = read_keys(backend, &template, batch, |get| {
+                ShardOp::Client(Operation::Get(get))
+            })
+            .await?;
             self.insert_omitting(found, |value| Some(value.len()));
         }
         Ok(())
@@ -384,7 +388,11 @@ async fn read_large_hash(
     };
     let mut get = into_get(
         backend
-            .execute_one(ShardOp::Get(get_op(template, key, Some(all))))
+            .execute_one(ShardOp::Client(Operation::Get(get_op(
+                template,
+                key,
+                Some(all),
+            ))))
             .await,
     )?;
     let extent = get
@@ -397,7 +405,11 @@ async fn read_large_hash(
     drop(get);
     into_get(
         backend
-            .execute_one(ShardOp::Get(get_op(template, key, Some(by_name(request)))))
+            .execute_one(ShardOp::Client(Operation::Get(get_op(
+                template,
+                key,
+                Some(by_name(request)),
+            ))))
             .await,
     )
 }

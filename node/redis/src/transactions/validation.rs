@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use meridian_core::limits::TOMBSTONE_RETENTION_MS_MIN;
 use meridian_node_server::service::{CallContext, ShardOp};
 use meridian_proto::kv::v1 as kv;
+use meridian_proto::kv::v1::operation::Operation;
 
 use super::dependencies::Dependencies;
 use super::injected_bugs::INJECTED_BUGS;
@@ -64,6 +65,8 @@ impl KeyspaceClient<'_> {
             compare,
             ..kv::Transact::default()
         };
-        self.execute_one(ShardOp::Transact(transact)).await.is_ok()
+        self.execute_one(ShardOp::Client(Operation::Transact(transact)))
+            .await
+            .is_ok()
     }
 }

@@ -56,11 +56,6 @@ impl SimulatedZones {
         self.run(2_000);
     }
 
-    /// Announces to every node that all nodes run this release.
-    pub(crate) fn announce_release(&mut self) {
-        cores::announce_release(self);
-    }
-
     pub(crate) fn write(&mut self, node: usize, key: &str, text: &str) -> Result<Receipt, Error> {
         self.write_content(
             node,

@@ -14,6 +14,7 @@ use meridian_core::api::request::{ReadResult, Receipt, Response};
 use meridian_core::catalog::Catalog;
 use meridian_core::ids::{KeyspaceId, NodeId};
 use meridian_proto::kv::v1 as kv;
+use meridian_proto::kv::v1::operation::Operation;
 use meridian_proto::retry::MAJORITY_REACHABLE;
 
 use crate::access::Permissions;
@@ -52,29 +53,11 @@ pub(in crate::service) enum ResponseMode {
 /// An operation that a single shard serves.
 #[derive(Clone, Debug)]
 pub enum ShardOp {
-    /// Reads a key.
-    Get(kv::Get),
+    /// A client's operation, other than a scan or a validation.
+    Client(Operation),
     /// A get that returns the key's version stamp (a token with which a transaction detects
     /// changes), but omits long values and the fields of maps.
     Metadata(kv::Get),
-    /// Writes a value.
-    Put(kv::Put),
-    /// Deletes a key.
-    Delete(kv::Delete),
-    /// Increments a counter.
-    Add(kv::Add),
-    /// Increments a counter or fields, within bounds.
-    BoundedWrite(kv::BoundedWrite),
-    /// Reads a contended key when it is the caller's turn.
-    ReservingGet(kv::ReservingGet),
-    /// Changes a key's TTL.
-    Expire(kv::Expire),
-    /// Updates the fields of a map.
-    ChangeFields(kv::ChangeFields),
-    /// Updates a set, a sorted set or a list.
-    ChangeMembers(kv::ChangeMembers),
-    /// Runs a transaction.
-    Transact(kv::Transact),
     /// Checks the conditions of a transaction without writing anything. All their keys belong to
     /// one shard.
     Validate(ShardComparisons),
@@ -84,15 +67,22 @@ pub enum ShardOp {
 
 impl ShardOp {
     const fn kind(&self) -> RequestKind {
-        match self {
-            Self::Get(_) | Self::Metadata(_) | Self::ReservingGet(_) => RequestKind::Get,
-            Self::Put(_) | Self::Unknown => RequestKind::Put,
-            Self::Delete(_) => RequestKind::Delete,
-            Self::Add(_) | Self::BoundedWrite(_) => RequestKind::Add,
-            Self::Expire(_) => RequestKind::Expire,
-            Self::ChangeFields(_) | Self::ChangeMembers(_) => RequestKind::Fields,
-            Self::Transact(_) => RequestKind::Transact,
-            Self::Validate(_) => RequestKind::Validate,
+        let operation = match self {
+            Self::Client(operation) => operation,
+            Self::Metadata(_) => return RequestKind::Get,
+            Self::Validate(_) => return RequestKind::Validate,
+            Self::Unknown => return RequestKind::Put,
+        };
+        match operation {
+            Operation::Get(_) | Operation::ReservingGet(_) => RequestKind::Get,
+            Operation::Put(_) => RequestKind::Put,
+            Operation::Delete(_) => RequestKind::Delete,
+            Operation::Add(_) | Operation::BoundedWrite(_) => RequestKind::Add,
+            Operation::Expire(_) => RequestKind::Expire,
+            Operation::ChangeFields(_) | Operation::ChangeMembers(_) => RequestKind::Fields,
+            Operation::Transact(_) => RequestKind::Transact,
+            Operation::Validate(_) => RequestKind::Validate,
+            Operation::Scan(_) | Operation::DescendingScan(_) => RequestKind::Scan,
         }
     }
 
@@ -103,8 +93,10 @@ impl ShardOp {
         };
         matches!(
             self,
-            Self::Add(_) | Self::BoundedWrite(_) | Self::ChangeMembers(_)
-        ) || matches!(self, Self::ChangeFields(change) if change.fields.iter().any(is_increment))
+            Self::Client(
+                Operation::Add(_) | Operation::BoundedWrite(_) | Operation::ChangeMembers(_)
+            )
+        ) || matches!(self, Self::Client(Operation::ChangeFields(change)) if change.fields.iter().any(is_increment))
     }
 }
 
@@ -150,18 +142,29 @@ impl KvService {
     ) -> Result<CoreSubmission, ApiError> {
         let (kind, needs_result) = (op.kind(), op.needs_result());
         let prepared = match op {
-            ShardOp::Get(get) => scope.prepare_get(get),
+            ShardOp::Client(Operation::Get(get)) => scope.prepare_get(get),
             ShardOp::Metadata(get) => scope.prepare_metadata(get),
-            ShardOp::Put(put) => scope.prepare_put(put, fresh_op_id),
-            ShardOp::Delete(delete) => scope.prepare_delete(delete, fresh_op_id),
-            ShardOp::Add(add) => scope.prepare_add(add, fresh_op_id),
-            ShardOp::BoundedWrite(write) => scope.prepare_bounded_write(write, fresh_op_id),
-            ShardOp::ReservingGet(get) => scope.prepare_reserving_get(get),
-            ShardOp::Expire(expire) => scope.prepare_expire(expire, fresh_op_id),
-            ShardOp::ChangeFields(change) => scope.prepare_change_fields(change, fresh_op_id),
-            ShardOp::ChangeMembers(change) => scope.prepare_change_members(change, fresh_op_id),
-            ShardOp::Transact(transact) => scope.prepare_transaction(transact, fresh_op_id),
+            ShardOp::Client(Operation::Put(put)) => scope.prepare_put(put, fresh_op_id),
+            ShardOp::Client(Operation::Delete(delete)) => scope.prepare_delete(delete, fresh_op_id),
+            ShardOp::Client(Operation::Add(add)) => scope.prepare_add(add, fresh_op_id),
+            ShardOp::Client(Operation::BoundedWrite(write)) => {
+                scope.prepare_bounded_write(write, fresh_op_id)
+            }
+            ShardOp::Client(Operation::ReservingGet(get)) => scope.prepare_reserving_get(get),
+            ShardOp::Client(Operation::Expire(expire)) => scope.prepare_expire(expire, fresh_op_id),
+            ShardOp::Client(Operation::ChangeFields(change)) => {
+                scope.prepare_change_fields(change, fresh_op_id)
+            }
+            ShardOp::Client(Operation::ChangeMembers(change)) => {
+                scope.prepare_change_members(change, fresh_op_id)
+            }
+            ShardOp::Client(Operation::Transact(transact)) => {
+                scope.prepare_transaction(transact, fresh_op_id)
+            }
             ShardOp::Validate(part) => scope.prepare_validation(part),
+            ShardOp::Client(
+                Operation::Scan(_) | Operation::DescendingScan(_) | Operation::Validate(_),
+            ) => Err(ApiError::missing("operation on one shard")),
             ShardOp::Unknown => Err(ApiError::missing("write")),
         };
         let prepared = prepared.inspect_err(|error| {

@@ -9,6 +9,7 @@ use meridian_core::error::EffectStatus;
 use meridian_core::reads::merge_scan_pages::ScanOrder;
 use meridian_proto::kv::v1 as kv;
 use meridian_proto::kv::v1::kv_server::Kv;
+use meridian_proto::kv::v1::operation::Operation;
 use meridian_proto::trace::ACCEPTS_TRACEPARENT_KEY;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -198,7 +199,11 @@ impl Kv for KvService {
     ) -> Result<Response<kv::GetResponse>, Status> {
         let kv::GetRequest { keyspace, get } = std::mem::take(request.get_mut());
         match self
-            .execute_one(&keyspace, ShardOp::Get(get.unwrap_or_default()), &request)
+            .execute_one(
+                &keyspace,
+                ShardOp::Client(Operation::Get(get.unwrap_or_default())),
+                &request,
+            )
             .await?
         {
             WireResponse::Get(get) => size_limit::check_response(
@@ -217,8 +222,12 @@ impl Kv for KvService {
         mut request: Request<kv::PutRequest>,
     ) -> Result<Response<kv::WriteResponse>, Status> {
         let kv::PutRequest { keyspace, put } = std::mem::take(request.get_mut());
-        self.execute_write(&keyspace, ShardOp::Put(put.unwrap_or_default()), &request)
-            .await
+        self.execute_write(
+            &keyspace,
+            ShardOp::Client(Operation::Put(put.unwrap_or_default())),
+            &request,
+        )
+        .await
     }
 
     async fn delete(
@@ -228,7 +237,7 @@ impl Kv for KvService {
         let kv::DeleteRequest { keyspace, delete } = std::mem::take(request.get_mut());
         self.execute_write(
             &keyspace,
-            ShardOp::Delete(delete.unwrap_or_default()),
+            ShardOp::Client(Operation::Delete(delete.unwrap_or_default())),
             &request,
         )
         .await
@@ -239,8 +248,12 @@ impl Kv for KvService {
         mut request: Request<kv::AddRequest>,
     ) -> Result<Response<kv::WriteResponse>, Status> {
         let kv::AddRequest { keyspace, add } = std::mem::take(request.get_mut());
-        self.execute_write(&keyspace, ShardOp::Add(add.unwrap_or_default()), &request)
-            .await
+        self.execute_write(
+            &keyspace,
+            ShardOp::Client(Operation::Add(add.unwrap_or_default())),
+            &request,
+        )
+        .await
     }
 
     async fn expire(
@@ -248,7 +261,7 @@ impl Kv for KvService {
         mut request: Request<kv::ExpireRequest>,
     ) -> Result<Response<kv::WriteResponse>, Status> {
         let kv::ExpireRequest { keyspace, expire } = std::mem::take(request.get_mut());
-        let expire = ShardOp::Expire(expire.unwrap_or_default());
+        let expire = ShardOp::Client(Operation::Expire(expire.unwrap_or_default()));
         self.execute_write(&keyspace, expire, &request).await
     }
 
@@ -257,7 +270,9 @@ impl Kv for KvService {
         mut request: Request<kv::ChangeFieldsRequest>,
     ) -> Result<Response<kv::WriteResponse>, Status> {
         let message = std::mem::take(request.get_mut());
-        let change = ShardOp::ChangeFields(message.change_fields.unwrap_or_default());
+        let change = ShardOp::Client(Operation::ChangeFields(
+            message.change_fields.unwrap_or_default(),
+        ));
         self.execute_write(&message.keyspace, change, &request)
             .await
     }
@@ -267,7 +282,9 @@ impl Kv for KvService {
         mut request: Request<kv::ChangeMembersRequest>,
     ) -> Result<Response<kv::WriteResponse>, Status> {
         let message = std::mem::take(request.get_mut());
-        let change = ShardOp::ChangeMembers(message.change_members.unwrap_or_default());
+        let change = ShardOp::Client(Operation::ChangeMembers(
+            message.change_members.unwrap_or_default(),
+        ));
         self.execute_write(&message.keyspace, change, &request)
             .await
     }
@@ -287,7 +304,7 @@ impl Kv for KvService {
             session,
         } = request.into_inner();
         let get = |key: &bytes::Bytes| {
-            ShardOp::Get(kv::Get {
+            ShardOp::Client(Operation::Get(kv::Get {
                 members: Vec::new(),
                 key: key.clone(),
                 level,
@@ -296,7 +313,7 @@ impl Kv for KvService {
                 view: bytes::Bytes::new(),
                 every_version: false,
                 fields: None,
-            })
+            }))
         };
         let ops = keys.iter().map(get).collect();
         let results = self
@@ -527,8 +544,8 @@ impl Kv for KvService {
 
 fn write_to_op(write: kv::Write) -> ShardOp {
     match write.write {
-        Some(kv::write::Write::Put(put)) => ShardOp::Put(put),
-        Some(kv::write::Write::Delete(delete)) => ShardOp::Delete(delete),
+        Some(kv::write::Write::Put(put)) => ShardOp::Client(Operation::Put(put)),
+        Some(kv::write::Write::Delete(delete)) => ShardOp::Client(Operation::Delete(delete)),
         None => ShardOp::Unknown,
     }
 }

@@ -275,13 +275,6 @@ impl KvService {
             forward: operation.forward,
         };
         let op = match operation.operation {
-            Some(Operation::Get(get)) => ShardOp::Get(get),
-            Some(Operation::Put(put)) => ShardOp::Put(put),
-            Some(Operation::Delete(delete)) => ShardOp::Delete(delete),
-            Some(Operation::Add(add)) => ShardOp::Add(add),
-            Some(Operation::Expire(expire)) => ShardOp::Expire(expire),
-            Some(Operation::ChangeFields(change)) => ShardOp::ChangeFields(change),
-            Some(Operation::ChangeMembers(change)) => ShardOp::ChangeMembers(change),
             Some(Operation::Scan(scan)) => {
                 self.spawn_scan(scope, scan, ScanOrder::Ascending, &slot, state);
                 return Ok(None);
@@ -290,9 +283,7 @@ impl KvService {
                 self.spawn_scan(scope, scan, ScanOrder::Descending, &slot, state);
                 return Ok(None);
             }
-            Some(Operation::BoundedWrite(write)) => ShardOp::BoundedWrite(write),
-            Some(Operation::ReservingGet(get)) => ShardOp::ReservingGet(get),
-            Some(Operation::Transact(transact)) => ShardOp::Transact(transact),
+
             Some(Operation::Validate(validate)) => {
                 let mut parts = scope.split_validation(validate)?;
                 match (parts.pop(), parts.is_empty()) {
@@ -304,6 +295,7 @@ impl KvService {
                     }
                 }
             }
+            Some(operation) => ShardOp::Client(operation),
             None => return Err(ApiError::missing("operation")),
         };
         self.prepare_submission(scope, op, &slot).map(Some)

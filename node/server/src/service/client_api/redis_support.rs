@@ -12,6 +12,7 @@ use meridian_core::ids::{KeyspaceId, ShardId};
 use meridian_core::limits::RESPONSE_MARGIN_MS;
 use meridian_core::reads::merge_scan_pages::ScanOrder;
 use meridian_proto::kv::v1 as kv;
+use meridian_proto::kv::v1::operation::Operation;
 
 use super::dispatch::ResponseMode;
 use super::scan::PageOptions;
@@ -28,46 +29,29 @@ impl ShardOp {
     /// Returns the operation's key, or `None` if it does not operate on a single key.
     pub fn key(&self) -> Option<&Bytes> {
         match self {
-            Self::Get(kv::Get { key, .. })
-            | Self::Metadata(kv::Get { key, .. })
-            | Self::Put(kv::Put { key, .. })
-            | Self::Delete(kv::Delete { key, .. })
-            | Self::Add(kv::Add { key, .. })
-            | Self::ChangeFields(kv::ChangeFields { key, .. })
-            | Self::ChangeMembers(kv::ChangeMembers { key, .. })
-            | Self::ReservingGet(kv::ReservingGet { key, .. })
-            | Self::Expire(kv::Expire { key, .. }) => Some(key),
-            Self::BoundedWrite(bounded) => bounded.key(),
-            Self::Transact(_) | Self::Validate(_) | Self::Unknown => None,
+            Self::Client(operation) => operation.key(),
+            Self::Metadata(get) => Some(&get.key),
+            Self::Validate(_) | Self::Unknown => None,
         }
     }
 
     /// Returns whether the operation may change data.
-    pub const fn is_write(&self) -> bool {
-        !matches!(
-            self,
-            Self::Get(_) | Self::Metadata(_) | Self::ReservingGet(_) | Self::Validate(_)
-        )
+    pub fn is_write(&self) -> bool {
+        match self {
+            Self::Client(operation) => operation.is_write(),
+            Self::Metadata(_) | Self::Validate(_) => false,
+            Self::Unknown => true,
+        }
     }
 
     /// Returns the number of fields or members that the operation names, or else 1.
     pub fn named_items(&self) -> usize {
-        match self {
-            Self::ChangeFields(change) => change.fields.len(),
-            Self::ChangeMembers(change) => {
-                change.ops.iter().map(|op| op.members.len().max(1)).sum()
-            }
-            Self::Get(_)
-            | Self::Metadata(_)
-            | Self::Put(_)
-            | Self::Delete(_)
-            | Self::Add(_)
-            | Self::Expire(_)
-            | Self::Transact(_)
-            | Self::Validate(_)
-            | Self::BoundedWrite(_)
-            | Self::ReservingGet(_)
-            | Self::Unknown => 1,
+        if let Self::Client(Operation::ChangeFields(change)) = self {
+            change.fields.len()
+        } else if let Self::Client(Operation::ChangeMembers(change)) = self {
+            change.ops.iter().map(|op| op.members.len().max(1)).sum()
+        } else {
+            1
         }
     }
 
@@ -75,23 +59,10 @@ impl ShardOp {
     /// it is retried. Reads are unchanged.
     pub fn with_op_id(&self, op_id: Option<kv::OpId>) -> Self {
         let mut op = self.clone();
-        match &mut op {
-            Self::Put(put) => put.op_id = op_id,
-            Self::Delete(delete) => delete.op_id = op_id,
-            Self::Add(add) => add.op_id = op_id,
-            Self::Expire(expire) => expire.op_id = op_id,
-            Self::ChangeFields(change) => change.op_id = op_id,
-            Self::ChangeMembers(change) => change.op_id = op_id,
-            Self::Transact(transact) => transact.op_id = op_id,
-            Self::BoundedWrite(bounded) => bounded
-                .op_id_mut()
-                .into_iter()
-                .for_each(|own| own.clone_from(&op_id)),
-            Self::Get(_)
-            | Self::Metadata(_)
-            | Self::ReservingGet(_)
-            | Self::Validate(_)
-            | Self::Unknown => {}
+        if let Self::Client(operation) = &mut op
+            && let Some(own) = operation.op_id_mut()
+        {
+            *own = op_id;
         }
         op
     }
@@ -103,17 +74,19 @@ impl ShardOp {
     /// remembers the op id, the operation has no effect, because it is conditional on a value that
     /// no key has.
     pub fn without_value(mut self) -> Self {
-        if let Self::ChangeFields(kv::ChangeFields { key, op_id, .. })
-        | Self::Delete(kv::Delete { key, op_id, .. })
-        | Self::ChangeMembers(kv::ChangeMembers { key, op_id, .. }) = self
+        if let Self::Client(
+            Operation::ChangeFields(kv::ChangeFields { key, op_id, .. })
+            | Operation::Delete(kv::Delete { key, op_id, .. })
+            | Operation::ChangeMembers(kv::ChangeMembers { key, op_id, .. }),
+        ) = self
         {
-            self = Self::Put(kv::Put {
+            self = Self::Client(Operation::Put(kv::Put {
                 key,
                 op_id,
                 ..kv::Put::default()
-            });
+            }));
         }
-        if let Self::Put(put) = &mut self {
+        if let Self::Client(Operation::Put(put)) = &mut self {
             put.value = Vec::new().into();
             put.context = Vec::new().into();
             put.intent = kv::Intent::IfValue.into();
@@ -129,21 +102,9 @@ impl ShardOp {
     /// Returns a copy of the write that is acknowledged once it is stored in the number of zones
     /// that `level` requires.
     pub fn with_level(&self, level: kv::WriteLevel) -> Self {
-        let (mut op, level) = (self.clone(), Some(level));
-        match &mut op {
-            Self::Put(put) => put.level = level,
-            Self::Delete(delete) => delete.level = level,
-            Self::Add(add) => add.level = level,
-            Self::Expire(expire) => expire.level = level,
-            Self::ChangeFields(change) => change.level = level,
-            Self::ChangeMembers(change) => change.level = level,
-            Self::BoundedWrite(bounded) => bounded.set_level(level),
-            Self::Get(_)
-            | Self::ReservingGet(_)
-            | Self::Metadata(_)
-            | Self::Transact(_)
-            | Self::Validate(_)
-            | Self::Unknown => {}
+        let mut op = self.clone();
+        if let Self::Client(operation) = &mut op {
+            operation.set_write_level(Some(level));
         }
         op
     }

@@ -8,6 +8,7 @@ use meridian_core::catalog::users::Permission;
 use meridian_core::ids::{KeyspaceId, ShardId};
 use meridian_core::limits::VIEW_MS_MAX;
 use meridian_proto::kv::v1 as kv;
+use meridian_proto::kv::v1::operation::Operation;
 
 use super::dispatch::{ShardOp, WireResponse};
 use crate::access::{Authorized, ProtectedResource};
@@ -69,7 +70,7 @@ impl KvService {
         transact: kv::Transact,
         ctx: CallContext<'_>,
     ) -> Result<kv::TransactResponse, ApiError> {
-        let ops = vec![ShardOp::Transact(transact)];
+        let ops = vec![ShardOp::Client(Operation::Transact(transact))];
         let mut results = self.execute_batch(keyspace, ops, ctx).await?;
         match results.pop() {
             Some(Ok(WireResponse::Transact(response))) => Ok(response),
