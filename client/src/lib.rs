@@ -63,96 +63,61 @@
 //!   keyspace is `sync`, only reads, unconditional writes and [updates](Keyspace::update) do.
 //! * An error reports [`Effect::None`] only if *no* attempt of the operation can have taken effect.
 //!
-//! To read the source, start with `retry_loop`, then `routes` (node selection), `link` (the
-//! stream), `node_address` (connections), `transaction` and `watch`.
+//! To read the source, start with `calls::retry_loop`, then `routing`, `connection`, `transaction` and `watch`.
 
 mod abort_on_drop;
 mod admin;
-mod builder;
 mod cache;
-mod client;
+mod cache_state;
+mod calls;
 pub mod collections;
-mod counter;
-mod encoded_restore;
-mod endpoints;
-mod entry;
-mod error;
-mod failed_attempts;
-mod field_selection;
-mod kept_ttl;
-mod key_operations;
-mod keyspace;
-mod keyspace_admin;
+mod connection;
+mod keys;
 mod lease;
-mod link;
-mod many_keys;
-mod map;
-mod node_address;
-mod options;
+mod node_admin;
 mod parts;
-mod password_auth;
-mod proxy_choice;
-mod proxy_endpoints;
-mod proxy_transport;
-mod rate_limit_wait;
 pub mod reason;
-mod reservation;
-mod result_streams;
-mod results;
-mod retry;
-mod retry_loop;
-mod routes;
-mod scan;
-mod server_identity;
-mod session;
-mod sum_bounds;
-mod sync_failover;
-mod tokens_and_op_ids;
-mod topology_discovery;
-mod trace;
+mod retries;
+mod routing;
 mod transaction;
-mod unary_calls;
-mod update;
-mod update_change;
-mod verified_channel;
+mod values;
 mod watch;
 
-pub use admin::{Admin, Failed, Health, NodeAdmin};
-pub use builder::ClientBuilder;
+pub use admin::keyspaces::KeyspaceOptions;
+pub use admin::{Admin, Failed};
 pub use cache::{Cache, CacheOptions, CacheStats};
-pub use client::Client;
-pub use counter::Added;
-pub use encoded_restore::{EncodedVersion, VersionEncoder};
-pub use entry::{Entry, Expiry, LostField, Map};
-pub use error::{Effect, Error, ErrorKind};
-pub use field_selection::{FieldPage, FieldSelection};
-pub use key_operations::Write;
-pub use keyspace::Keyspace;
-pub use keyspace_admin::KeyspaceOptions;
+pub use calls::builder::ClientBuilder;
+pub use calls::client::Client;
+pub use keys::counter::Added;
+pub use keys::field_selection::{FieldPage, FieldSelection};
+pub use keys::key_operations::Write;
+pub use keys::keyspace::Keyspace;
+pub use keys::map::{Fields, FieldsChanged};
+pub use keys::result_streams::Entries;
+pub use keys::scan::Scan;
+pub use keys::update_change::Change;
 pub use lease::{Lease, LeaseHeld, LeaseOptions, LeaseRef, LeaseShown};
-pub use map::{Fields, FieldsChanged};
-pub use options::{Intent, OnBehind, ReadLevel, ReadOptions, ScanQuery, WriteLevel, WriteOptions};
+pub use node_admin::encoded_restore::{EncodedVersion, VersionEncoder};
+pub use node_admin::{Health, NodeAdmin};
 pub use parts::{Moment, Part, PartRows, Parts, PartsQuery, RowPage};
-pub use result_streams::{Changes, Entries, Follow};
-pub use results::{MirrorStamp, Page, Receipt, ServedBy, Sibling, Versions, Written, ZoneMirrored};
-pub use scan::Scan;
-pub use session::Session;
-pub use tokens_and_op_ids::{Context, OpId, Revision, SessionToken, TokenError};
-pub use trace::Traceparent;
 pub use transaction::{
     Action, ActionOutcome, Committed, Compare, KeyRange, Transaction, TransactionOutcome, Txn,
     TxnOptions, View,
 };
-pub use update_change::Change;
+pub use values::constants::{DEFAULT_KEYSPACE, MESSAGE_SIZE_BYTES_MAX};
+pub use values::entry::{Entry, Expiry, LostField, Map};
+pub use values::error::{Effect, Error, ErrorKind};
+pub use values::options::{
+    Intent, OnBehind, ReadLevel, ReadOptions, ScanQuery, WriteLevel, WriteOptions,
+};
+pub use values::results::{
+    MirrorStamp, Page, Receipt, ServedBy, Sibling, Versions, Written, ZoneMirrored,
+};
+pub use values::session::Session;
+pub use values::tokens_and_op_ids::{Context, OpId, Revision, SessionToken, TokenError};
+pub use values::trace::Traceparent;
+pub use watch::streams::{Changes, Follow};
 pub use watch::{Followed, Watch, WatchBatch, WatchEvent, WatchKeys, WatchQuery};
 
 /// The protobuf messages and gRPC stubs, for callers that use the wire protocol directly.
 pub use meridian_proto as proto;
-
-/// The name of the keyspace that is created when a cluster is bootstrapped.
-pub const DEFAULT_KEYSPACE: &str = "default";
-
-/// The maximum size of a response that the client accepts, in bytes.
-///
-/// Scan pages are much smaller, but all versions of a single key together can be this large.
-pub const MESSAGE_SIZE_BYTES_MAX: usize = 256 << 20;

@@ -8,12 +8,12 @@ use meridian_proto::kv::v1 as wire;
 use tokio::sync::watch;
 use wire::readers_client::ReadersClient;
 
-use super::registry::CacheState;
-use crate::client::Client;
-use crate::error::Error;
-use crate::options::millis;
-use crate::retry::{attempt_timeout, backoff};
-use crate::unary_calls::{self, CallTarget, NodeChoice, UnaryAttempt};
+use crate::cache_state::registry::CacheState;
+use crate::calls::client::Client;
+use crate::calls::unary_calls::{self, CallTarget, NodeChoice, UnaryAttempt};
+use crate::retries::retry::{attempt_timeout, backoff};
+use crate::values::error::Error;
+use crate::values::options::millis;
 
 /// Divides the cache's staleness bound, `max_age`, to give the time that a long poll for changed
 /// keys may wait at the node. The rest of `max_age` is left for the round trip.

@@ -12,8 +12,6 @@
 //! `docs/internals/parallel-reads-and-caches.md`.
 
 mod invalidation;
-pub(crate) mod registry;
-mod store;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,18 +24,18 @@ use wire::operation::Operation;
 use wire::outcome::Outcome;
 
 use crate::abort_on_drop::AbortOnDropTask;
-use crate::client::{Client, wrong_result_type};
-use crate::entry::Entry;
-use crate::error::Error;
-use crate::key_operations::copy_bytes;
-use crate::keyspace::Keyspace;
-use crate::many_keys::read_each;
-use crate::options::ReadLevel;
+use crate::cache_state::registry::CacheState;
+use crate::cache_state::store::{self, CacheStore};
+use crate::calls::client::{Client, wrong_result_type};
+use crate::keys::key_operations::copy_bytes;
+use crate::keys::keyspace::Keyspace;
+use crate::keys::many_keys::read_each;
+use crate::values::entry::Entry;
+use crate::values::error::Error;
+use crate::values::options::ReadLevel;
 use invalidation::LastPoll;
-use registry::CacheState;
-use store::CacheStore;
 
-pub use store::CacheStats;
+pub use crate::cache_state::store::CacheStats;
 
 /// The capacity, staleness bound and key prefix of a [`Cache`].
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -29,7 +29,7 @@ pub use meridian_proto::kv::v1::{
 
 pub use requests::MemberOutcome;
 
-use crate::key_operations::copy_bytes;
+use crate::keys::key_operations::copy_bytes;
 
 /// An operation on a collection, whose result has the type `T`.
 #[derive(Clone, Debug)]

@@ -8,14 +8,14 @@ use tokio::time::{Instant, sleep};
 use wire::outcome::Outcome;
 
 use super::{Action, Collection, MemberOp, MemberResult, Operation};
-use crate::client::{Client, wrong_result_type};
-use crate::error::{Error, ErrorKind};
-use crate::key_operations::copy_bytes;
-use crate::keyspace::Keyspace;
-use crate::options::{ReadOptions, WriteOptions, millis};
+use crate::calls::client::{Client, wrong_result_type};
+use crate::keys::key_operations::copy_bytes;
+use crate::keys::keyspace::Keyspace;
 use crate::reason;
-use crate::results::Written;
-use crate::tokens_and_op_ids::{OpId, SessionToken};
+use crate::values::error::{Error, ErrorKind};
+use crate::values::options::{ReadOptions, WriteOptions, millis};
+use crate::values::results::Written;
+use crate::values::tokens_and_op_ids::{OpId, SessionToken};
 
 /// The first and the longest pause of a pop that waits for a member.
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(5);

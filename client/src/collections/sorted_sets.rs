@@ -4,7 +4,7 @@ use super::CollectionType::SortedSet;
 use super::{
     Action, Member, MemberOp, MemberRange, MemberResult, Operation, to_count, with_values,
 };
-use crate::key_operations::copy_bytes;
+use crate::keys::key_operations::copy_bytes;
 
 fn with_scores<V: AsRef<[u8]>>(
     action: Action,

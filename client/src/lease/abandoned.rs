@@ -9,10 +9,10 @@ use bytes::Bytes;
 use tokio::runtime::Handle;
 
 use super::LeaseOptions;
-use crate::client::Client;
-use crate::error::Error;
+use crate::calls::client::Client;
 use crate::reason;
-use crate::tokens_and_op_ids::OpId;
+use crate::values::error::Error;
+use crate::values::tokens_and_op_ids::OpId;
 
 /// Releases the lease of an acquisition in the background when dropped, unless it is disarmed.
 pub(super) struct ReleaseOnDrop<'a> {

@@ -10,11 +10,11 @@ use meridian_proto::kv::v1 as wire;
 use super::abandoned::ReleaseOnDrop;
 use super::acquire_schedule::AcquireSchedule;
 use super::{LeaseHeld, LeaseOptions, NodeClient, held_lease_from_wire};
-use crate::client::Client;
-use crate::error::Error;
-use crate::options::millis;
-use crate::retry::backoff;
-use crate::tokens_and_op_ids::OpId;
+use crate::calls::client::Client;
+use crate::retries::retry::backoff;
+use crate::values::error::Error;
+use crate::values::options::millis;
+use crate::values::tokens_and_op_ids::OpId;
 
 impl Client {
     pub(super) async fn acquire_with_retries(

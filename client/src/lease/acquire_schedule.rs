@@ -6,10 +6,10 @@
 
 use std::time::{Duration, Instant};
 
-use crate::error::Error;
-use crate::failed_attempts::FailedAttempts;
 use crate::reason;
-use crate::retry::{attempt_timeout, backoff, bounded_timeout};
+use crate::retries::failed_attempts::FailedAttempts;
+use crate::retries::retry::{attempt_timeout, backoff, bounded_timeout};
+use crate::values::error::Error;
 
 /// Maximum timeout of one attempt, after which its node counts as not responding.
 const ATTEMPT_MAX: Duration = Duration::from_secs(5);
@@ -138,7 +138,7 @@ impl AcquireSchedule {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::error::{Effect, ErrorKind};
+    use crate::values::error::{Effect, ErrorKind};
 
     const TIMEOUT: Duration = Duration::from_secs(5);
     const MARGIN: Duration = Duration::from_millis(100);

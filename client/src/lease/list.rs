@@ -6,8 +6,8 @@ use bytes::Bytes;
 use meridian_proto::admin::v1 as wire;
 
 use super::{LeaseRef, LeaseShown};
-use crate::client::Client;
-use crate::error::Error;
+use crate::calls::client::Client;
+use crate::values::error::Error;
 
 impl Client {
     /// Returns the held leases whose names start with `prefix`, in order. The list is not a snapshot. In an `async`

@@ -16,6 +16,7 @@ mod abandoned;
 mod acquire;
 mod acquire_schedule;
 mod list;
+mod shortcuts;
 mod types;
 
 use std::time::{Duration, Instant};
@@ -26,18 +27,19 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use wire::kv_client::KvClient;
 
-use crate::client::Client;
-use crate::error::Error;
-use crate::failed_attempts::FailedAttempts;
-use crate::link::status_to_error;
+use crate::calls::client::Client;
+use crate::connection::link::status_to_error;
 use crate::reason;
-use crate::retry::backoff;
-use crate::routes::RouteNode;
-use crate::sync_failover::SyncFailover;
+use crate::retries::failed_attempts::FailedAttempts;
+use crate::retries::retry::backoff;
+use crate::routing::routes::RouteNode;
+use crate::routing::sync_failover::SyncFailover;
+use crate::values::error::Error;
 
-pub use types::{LeaseHeld, LeaseOptions, LeaseRef, LeaseShown};
+pub use crate::values::lease_ref::LeaseRef;
+pub use types::{LeaseHeld, LeaseOptions, LeaseShown};
 
-type NodeClient = KvClient<crate::password_auth::AuthenticatedChannel>;
+type NodeClient = KvClient<crate::connection::password_auth::AuthenticatedChannel>;
 
 /// A distributed lock with a TTL and a fencing token, renewed in the background.
 ///
@@ -316,8 +318,10 @@ impl Client {
         let is_failover = failover.is_some();
         let message =
             request(failover.map_or_else(|| keyspace.to_owned(), |failover| failover.keyspace));
-        let mut request =
-            crate::link::with_forwarding(tonic::Request::new(message), self.inner().forward);
+        let mut request = crate::connection::link::with_forwarding(
+            tonic::Request::new(message),
+            self.inner().forward,
+        );
         request.set_timeout(timeout);
 
         let client = KvClient::new(node.link.channel());

@@ -2,10 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
-use meridian_proto::kv::v1 as wire;
-
-use crate::tokens_and_op_ids::OpId;
+use crate::values::lease_ref::LeaseRef;
+use crate::values::tokens_and_op_ids::OpId;
 
 /// Options for acquiring a lease.
 #[derive(Clone, Debug)]
@@ -26,25 +24,6 @@ impl Default for LeaseOptions {
             ttl: Duration::from_secs(10),
             wait: Duration::ZERO,
             op_id: None,
-        }
-    }
-}
-
-/// Identifies one acquisition of a lease. Keys that are written with this reference attached are
-/// deleted when the lease is released or expires.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct LeaseRef {
-    /// The name of the lease.
-    pub name: Bytes,
-    /// The fencing token of the acquisition.
-    pub token: u64,
-}
-
-impl LeaseRef {
-    pub(crate) fn to_wire(&self) -> wire::LeaseRef {
-        wire::LeaseRef {
-            name: self.name.clone(),
-            token: self.token,
         }
     }
 }
@@ -78,6 +57,6 @@ impl LeaseHeld {
     /// Returns the time from which the holder must treat the lease as lost unless it has renewed
     /// it: 90% of the TTL after `asked_at`.
     pub fn good_until(&self) -> Instant {
-        self.asked_at + crate::retry::bounded_timeout(self.ttl).mul_f64(0.9)
+        self.asked_at + crate::retries::retry::bounded_timeout(self.ttl).mul_f64(0.9)
     }
 }

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use meridian_proto::kv::v1 as wire;
 use prost::Message as _;
 
-use crate::error::Error;
+use crate::values::error::Error;
 
 /// Specifies whether all parts of a parallel read must come from one consistent snapshot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -18,11 +18,11 @@ use meridian_proto::kv::v1 as wire;
 use wire::readers_client::ReadersClient;
 
 use crate::abort_on_drop::AbortOnDropTask;
-use crate::client::Client;
-use crate::error::Error;
-use crate::keyspace::Keyspace;
+use crate::calls::client::Client;
+use crate::calls::unary_calls::{self, CallTarget, UnaryAttempt};
+use crate::keys::keyspace::Keyspace;
 use crate::transaction::{KeyRange, close_view};
-use crate::unary_calls::{self, CallTarget, UnaryAttempt};
+use crate::values::error::Error;
 
 pub use descriptor::{Moment, Part};
 pub use part_reader::{PartRows, RowPage};

@@ -8,13 +8,13 @@ use tokio::sync::mpsc;
 use wire::readers_client::ReadersClient;
 
 use super::descriptor::{Part, PartDescriptor};
-use crate::MESSAGE_SIZE_BYTES_MAX;
 use crate::abort_on_drop::AbortOnDropTask;
-use crate::client::Client;
-use crate::error::Error;
-use crate::rate_limit_wait::RATE_LIMIT_WAIT_MAX;
+use crate::calls::client::Client;
+use crate::calls::unary_calls::{self, CallTarget, UnaryAttempt};
 use crate::reason;
-use crate::unary_calls::{self, CallTarget, UnaryAttempt};
+use crate::retries::rate_limit_wait::RATE_LIMIT_WAIT_MAX;
+use crate::values::constants::MESSAGE_SIZE_BYTES_MAX;
+use crate::values::error::Error;
 
 /// Maximum number of prefetched pages. A page is at most 3 MiB.
 const PAGES_AHEAD: usize = 8;

@@ -6,8 +6,8 @@
 use bytes::Bytes;
 
 use super::descriptor::Part;
-use crate::client::Client;
-use crate::error::Error;
+use crate::calls::client::Client;
+use crate::values::error::Error;
 
 /// Number of keys to sample for each key range (part) into which a shard is split. Part sizes then
 /// differ by at most one sixteenth.

@@ -9,12 +9,12 @@ use wire::action::Action;
 
 use super::field_changes::FieldChanges;
 use super::ttl_change::TtlChange;
-use crate::entry::{Entry, Expiry, Map, add_to_counter, not_a_number, out_of_range};
-use crate::error::{Error, ErrorKind};
-use crate::options::ReadLevel;
 use crate::reason;
-use crate::results::{ServedBy, Sibling, Versions};
-use crate::tokens_and_op_ids::{Context, SessionToken};
+use crate::values::entry::{Entry, Expiry, Map, add_to_counter, not_a_number, out_of_range};
+use crate::values::error::{Error, ErrorKind};
+use crate::values::options::ReadLevel;
+use crate::values::results::{ServedBy, Sibling, Versions};
+use crate::values::tokens_and_op_ids::{Context, SessionToken};
 
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum BufferedWrite {

@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 use super::interactive::Txn;
 use super::options::TxnOptions;
 use super::outcome::Committed;
-use crate::client::Client;
-use crate::error::{Effect, Error};
+use crate::calls::client::Client;
 use crate::reason;
-use crate::retry::bounded_timeout;
+use crate::retries::retry::bounded_timeout;
+use crate::values::error::{Effect, Error};
 
 const BACKOFF_FIRST: Duration = Duration::from_millis(5);
 const BACKOFF_MAX: Duration = Duration::from_millis(500);

@@ -6,8 +6,8 @@ use bytes::Bytes;
 
 use super::read_set::ReadSet;
 use super::write_set::WriteSet;
-use crate::reservation::Reservation;
-use crate::tokens_and_op_ids::OpId;
+use crate::keys::reservation::Reservation;
+use crate::values::tokens_and_op_ids::OpId;
 
 /// The most keys that an attempt reserves. It holds each while it waits for the next.
 const RESERVED_KEYS_MAX: usize = 4;

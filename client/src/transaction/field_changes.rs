@@ -7,9 +7,9 @@ use bytes::Bytes;
 use meridian_proto::kv::v1 as wire;
 use wire::field_change::Change;
 
-use crate::entry::{add_to_counter, out_of_range};
-use crate::error::{Error, ErrorKind};
 use crate::reason;
+use crate::values::entry::{add_to_counter, out_of_range};
+use crate::values::error::{Error, ErrorKind};
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct FieldChanges(pub(super) BTreeMap<Bytes, Change>);

@@ -28,17 +28,17 @@ use super::outcome::{Committed, TransactionOutcome};
 use super::read_set::{ReadSet, range_size_bytes, read_conflict_error};
 use super::ttl_change::TtlChange;
 use super::write_set::WriteSet;
-use crate::client::{Client, wrong_result_type};
+use crate::calls::client::{Client, wrong_result_type};
 use crate::collections::{self, MemberOp};
-use crate::entry::{Entry, Expiry};
-use crate::error::{Error, ErrorKind};
-use crate::key_operations::copy_bytes;
-use crate::map::Fields;
-use crate::options::{ScanQuery, WriteLevel};
+use crate::keys::key_operations::copy_bytes;
+use crate::keys::map::Fields;
 use crate::reason;
-use crate::results::{Versions, parse_scan_response};
-use crate::sum_bounds;
-use crate::tokens_and_op_ids::{OpId, SessionToken};
+use crate::values::entry::{Entry, Expiry};
+use crate::values::error::{Error, ErrorKind};
+use crate::values::options::{ScanQuery, WriteLevel};
+use crate::values::results::{Versions, parse_scan_response};
+use crate::values::sum_bounds;
+use crate::values::tokens_and_op_ids::{OpId, SessionToken};
 
 /// Page size of a transactional scan. It is the maximum that a node allows, because each page adds
 /// ranges that the commit must validate.
@@ -285,7 +285,7 @@ impl Txn {
                 keys_only: true,
                 ..ScanQuery::default()
             };
-            query.read.level = crate::options::ReadLevel::Linearizable;
+            query.read.level = crate::values::options::ReadLevel::Linearizable;
             let keys = self
                 .client
                 .scan(query)

@@ -13,11 +13,11 @@ use super::conflict_retry::{is_conflict, wait_before_restart};
 use super::options::TxnOptions;
 use super::outcome::TransactionOutcome;
 use super::ttl_change::TtlChange;
-use crate::client::{Client, wrong_result_type};
-use crate::error::Error;
-use crate::key_operations::copy_bytes;
-use crate::options::{Intent, WriteLevel};
-use crate::tokens_and_op_ids::{Context, OpId};
+use crate::calls::client::{Client, wrong_result_type};
+use crate::keys::key_operations::copy_bytes;
+use crate::values::error::Error;
+use crate::values::options::{Intent, WriteLevel};
+use crate::values::tokens_and_op_ids::{Context, OpId};
 
 /// A condition on one key in a [`Transaction`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -269,7 +269,7 @@ impl Transaction {
         self.options.check(operations, bytes)
     }
 
-    pub(super) fn to_wire(&self) -> wire::Transact {
+    pub(crate) fn to_wire(&self) -> wire::Transact {
         let actions = |list: &[Action]| list.iter().map(Action::to_wire).collect();
         let mut then: Vec<wire::Action> = actions(&self.then);
         then.extend(self.adds.iter().map(|(key, by)| {

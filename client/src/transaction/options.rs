@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use crate::error::{Error, ErrorKind};
 use crate::reason;
+use crate::values::error::{Error, ErrorKind};
 
 /// Maximum number of comparisons and actions that a node accepts in one transaction.
 const OPERATIONS_MAX: usize = 4096;

@@ -3,9 +3,9 @@
 use bytes::Bytes;
 use meridian_proto::kv::v1 as wire;
 
-use crate::error::Error;
-use crate::results::{Receipt, ServedBy, Versions};
-use crate::tokens_and_op_ids::OpId;
+use crate::values::error::Error;
+use crate::values::results::{Receipt, ServedBy, Versions};
+use crate::values::tokens_and_op_ids::OpId;
 
 /// The result of an executed transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]

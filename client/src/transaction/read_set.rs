@@ -6,8 +6,8 @@ use bytes::Bytes;
 use meridian_proto::kv::v1 as wire;
 
 use super::read_interval::ReadInterval;
-use crate::entry::Entry;
-use crate::error::Error;
+use crate::values::entry::Entry;
+use crate::values::error::Error;
 
 /// The keys and ranges that a transaction has read, each with the opaque version stamp that lets a
 /// node check whether it has changed since.

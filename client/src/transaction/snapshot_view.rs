@@ -13,14 +13,14 @@ use meridian_proto::kv::v1::kv_client::KvClient;
 use wire::operation::Operation;
 use wire::outcome::Outcome;
 
-use crate::client::{Client, SharedClientState, wrong_result_type};
-use crate::entry::Entry;
-use crate::error::Error;
-use crate::key_operations::copy_bytes;
-use crate::options::{ScanQuery, millis};
-use crate::results::Versions;
-use crate::scan::Scan;
-use crate::unary_calls::{self, CallTarget, NodeChoice, UnaryAttempt};
+use crate::calls::client::{Client, SharedClientState, wrong_result_type};
+use crate::calls::unary_calls::{self, CallTarget, NodeChoice, UnaryAttempt};
+use crate::keys::key_operations::copy_bytes;
+use crate::keys::scan::Scan;
+use crate::values::entry::Entry;
+use crate::values::error::Error;
+use crate::values::options::{ScanQuery, millis};
+use crate::values::results::Versions;
 
 /// A consistent, read-only snapshot of a keyspace. It takes no locks, and is closed when
 /// dropped. Opening it briefly delays the responses to other requests in the keyspace.
@@ -128,7 +128,7 @@ async fn open(
             keyspace: attempt.keyspace.clone(),
             deadline_ms: millis(attempt.timeout).saturating_as::<u32>().max(1),
         });
-        let request = crate::link::with_forwarding(request, inner.forward);
+        let request = crate::connection::link::with_forwarding(request, inner.forward);
         KvClient::new(attempt.channel).view_open(request).await
     };
     unary_calls::call_with_retries(inner, "", CallTarget::AnyZone(keyspace), call).await

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use crate::entry::Expiry;
-use crate::options::millis;
+use crate::values::entry::Expiry;
+use crate::values::options::millis;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum TtlChange {

@@ -9,8 +9,8 @@ use meridian_proto::kv::v1 as wire;
 use super::buffered_write::{BufferedWrite, absent_entry};
 use super::key_range::KeyRange;
 use super::read_set::ReadSet;
-use crate::entry::Entry;
-use crate::error::Error;
+use crate::values::entry::Entry;
+use crate::values::error::Error;
 
 /// The last buffered write for each key.
 #[derive(Debug, Default)]

@@ -13,7 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::event::WatchEvent;
-use crate::entry::Entry;
+use crate::values::entry::Entry;
 
 /// Maximum lag assumed for a node. A write made up to this long before the watch started may still
 /// be delivered as an event.

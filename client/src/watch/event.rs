@@ -3,9 +3,9 @@
 use bytes::Bytes;
 use meridian_proto::kv::v1 as wire;
 
-use crate::entry::Entry;
-use crate::results::ServedBy;
-use crate::tokens_and_op_ids::Revision;
+use crate::values::entry::Entry;
+use crate::values::results::ServedBy;
+use crate::values::tokens_and_op_ids::Revision;
 
 /// One change to one key: a put, a delete or an expiry.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -19,6 +19,8 @@ mod node_choice;
 mod query;
 mod reconnect;
 mod scan_then_watch;
+mod shortcuts;
+pub(crate) mod streams;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -29,16 +31,16 @@ use tokio::time::{sleep, timeout};
 use tonic::Streaming;
 use wire::kv_client::KvClient;
 
-use crate::MESSAGE_SIZE_BYTES_MAX;
-use crate::client::{Client, SharedClientState};
-use crate::error::Error;
-use crate::link::{request_with_size_limit, status_to_error};
-use crate::rate_limit_wait::await_turn;
+use crate::calls::client::{Client, SharedClientState};
+use crate::connection::link::{request_with_size_limit, status_to_error};
 use crate::reason;
-use crate::result_streams::Changes;
-use crate::retry::backoff;
-use crate::routes::{RouteNode, RoutingTable};
-use crate::tokens_and_op_ids::Revision;
+use crate::retries::rate_limit_wait::await_turn;
+use crate::retries::retry::backoff;
+use crate::routing::routes::{RouteNode, RoutingTable};
+use crate::values::constants::MESSAGE_SIZE_BYTES_MAX;
+use crate::values::error::Error;
+use crate::values::tokens_and_op_ids::Revision;
+use crate::watch::streams::Changes;
 use node_choice::{AVOIDANCE, Candidate, NodeChoice, depends_on_zone};
 use reconnect::{ReconnectBudget, is_permanent};
 
@@ -299,7 +301,7 @@ impl Watch {
             keys: Some(self.keys.to_wire()),
             from: self.revision.as_bytes().clone(),
         });
-        let mut request = crate::link::with_forwarding(request, self.inner.forward);
+        let mut request = crate::connection::link::with_forwarding(request, self.inner.forward);
         if self.large_maps {
             let metadata = request.metadata_mut();
             metadata.insert(meridian_proto::LARGE_MAPS_KEY, 1.into());

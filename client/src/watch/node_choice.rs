@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use crate::error::Error;
 use crate::reason;
+use crate::values::error::Error;
 
 /// The time for which a watch avoids a node that has failed, or a zone that has rejected it. A watch in another zone
 /// then tries to return to the client's.
@@ -103,7 +103,7 @@ pub(super) fn depends_on_zone(error: &Error) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::error::ErrorKind;
+    use crate::values::error::ErrorKind;
 
     /// Two nodes in the client's zone a, and one in each of b and c.
     fn nodes() -> Vec<Candidate> {

@@ -2,9 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use crate::error::{Error, ErrorKind};
 use crate::reason;
-use crate::retry::ATTEMPTS_MAX;
+use crate::retries::retry::ATTEMPTS_MAX;
+use crate::values::error::{Error, ErrorKind};
 
 /// Counts the failures since a watch last made progress, and decides whether the watch reconnects.
 #[derive(Debug, Default)]

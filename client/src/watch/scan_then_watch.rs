@@ -18,14 +18,14 @@ use super::dedup::WatchDedup;
 use super::event::Followed;
 use super::reconnect::ReconnectBudget;
 use super::{Watch, WatchQuery};
-use crate::client::Client;
-use crate::error::Error;
-use crate::options::ScanQuery;
+use crate::calls::client::Client;
+use crate::keys::scan::Scan;
 use crate::reason;
-use crate::result_streams::Follow;
-use crate::retry::backoff;
-use crate::routes::RoutingScope;
-use crate::scan::Scan;
+use crate::retries::retry::backoff;
+use crate::routing::routes::RoutingScope;
+use crate::values::error::Error;
+use crate::values::options::ScanQuery;
+use crate::watch::streams::Follow;
 
 /// Maximum number of consecutive times that the scan is restarted because the zone no longer
 /// retains the changes made since it began (`COMPACTED`).

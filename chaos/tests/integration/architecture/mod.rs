@@ -8,9 +8,9 @@ mod impl_blocks;
 mod import_cycles;
 mod injected_bugs;
 mod layers;
+mod module_layers;
 mod name_resolution;
 mod pure_crates;
-mod server_layers;
 mod upward_calls;
 
 use std::fs;
