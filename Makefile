@@ -126,7 +126,7 @@ package: PROFILE = release
 package: binaries ## Build a tar archive and a .deb of kv and kv-node, in target/package
 	@deploy/package/make.sh "$(BIN_DIR)" "$(TARGET)/package"
 
-release: ## Build packages, image, wheel, checksums and release notes (SINCE=REVISION, FORCE=1), in target/release-files
+release: ## Build packages, image, wheel, checksums and release notes (FORCE=1), in target/release-files
 	@deploy/release/ready.sh >/dev/null
 	@$(MAKE) binaries python PROFILE=release
 	@deploy/release/make.sh "$(TARGET)/release" "$(TARGET)/release-files" "$(TARGET)"/python/meridian-*.whl

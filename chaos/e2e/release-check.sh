@@ -11,14 +11,14 @@ trap 'rm -rf "$work"' EXIT
 fail() { echo "release: FAILED: $*" >&2; exit 1; }
 
 # Development binaries do not name their commit, and compressing their package would take a minute.
-FORCE=1 SINCE=HEAD DPKG_DEB_COMPRESSOR_TYPE=none deploy/release/make.sh "$bin_dir" "$work/files" "$wheel_dir"/meridian-*.whl
+FORCE=1 DPKG_DEB_COMPRESSOR_TYPE=none deploy/release/make.sh "$bin_dir" "$work/files" "$wheel_dir"/meridian-*.whl
 cd "$work/files"
 sha256sum --check --quiet SHA256SUMS
 
 for file in ./*.deb ./*.tar.gz ./*.whl; do
     grep --quiet --fixed-strings "$(basename "$file")" NOTES.md || fail "the notes do not say how to install $file"
 done
-grep --quiet --extended-regexp 'format [0-9]+\. Feature levels: up to [0-9]+\.' NOTES.md || fail "the notes name no formats"
+grep --quiet --fixed-strings '| Upgrade step |' NOTES.md || fail "the notes lack the section of the changelog"
 
 tar --extract --file ./*-linux-*.tar.gz --directory "$work"
 dpkg-deb --extract ./*.deb "$work/deb"

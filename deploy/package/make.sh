@@ -44,6 +44,7 @@ tree() {
     "$bin_dir/kv" completions zsh >"$root/share/zsh/vendor-completions/_kv"
     "$bin_dir/kv" completions fish >"$root/share/fish/vendor_completions.d/kv.fish"
     manual "$root/share/doc/meridian"
+    cp "$top/CHANGELOG.md" "$root/share/doc/meridian"
     cp "$top/LICENSE" "$root/share/doc/meridian/copyright"
     cp "$top"/deploy/examples/*.toml "$top"/deploy/prometheus/{prometheus,alerts}.yml "$root/share/doc/meridian/examples"
     cp "$top/deploy/grafana/meridian.json" "$root/share/doc/meridian/examples/grafana.json"

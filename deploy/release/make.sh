@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Makes the files of a release in OUT_DIR: packages and a container image of the programs in BIN_DIR, the Python wheels that are given,
-# checksums and notes. Without a Docker engine there is no image, and it says so. Goes by what ready.sh and notes.sh take: FORCE, SINCE.
+# checksums and notes. Without a Docker engine there is no image, and it says so. Goes by what ready.sh takes: FORCE.
 set -euo pipefail
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 
