@@ -423,10 +423,10 @@ mod tests {
 
     #[test]
     fn unknown_format_version_is_rejected_regardless_of_other_fields() {
-        let later = br#"{"format":5,"shape":"unheard of"}"#;
+        let later = br#"{"format":6,"shape":"unheard of"}"#;
         assert_eq!(
             Manifest::from_bytes(later),
-            Err(ReadError::UnsupportedFormat(5))
+            Err(ReadError::UnsupportedFormat(6))
         );
         let truncated = br#"{"format":1,"id":"2026"#;
         let read = Manifest::from_bytes(truncated);

@@ -69,6 +69,11 @@ impl NodeContext {
         self.catalog = catalog;
     }
 
+    /// Returns whether this node has a catalog, and its level is below the floor. See `membership::floor`.
+    pub(crate) fn is_below_floor(&self) -> bool {
+        self.catalog.level < FeatureLevel::FLOOR && self.catalog.revision > 0
+    }
+
     /// Returns the result of a read whose caller can continue without it. A storage error yields
     /// `None`, and is reported to the server's log when the current call into the core ends.
     pub(crate) fn ok_or_report<T>(&self, read: Result<T, Error>) -> Option<T> {

@@ -18,7 +18,7 @@ const CYCLE_FILES_MAX: &[(&str, usize)] = &[
     ("chaos/cluster", 1),
     ("chaos/sim", 4),
     ("cli", 3),
-    ("client", 5),
+    ("client", 4),
     ("node/health-summary", 1),
     ("node", 5),
     ("node/redis", 5),

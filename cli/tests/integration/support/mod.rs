@@ -18,6 +18,7 @@ use futures::Stream;
 use meridian_client::proto::admin::v1 as admin;
 use meridian_client::proto::admin::v1::admin_server::{Admin, AdminServer};
 use meridian_client::proto::admin::v1::backups_server::BackupsServer;
+use meridian_client::proto::admin::v1::users_server::{Users, UsersServer};
 use meridian_client::proto::kv::v1 as kv;
 use meridian_client::proto::kv::v1::kv_server::{Kv, KvServer};
 use tokio::io::AsyncWriteExt as _;
@@ -73,6 +74,7 @@ impl MockNode {
         let server = tonic::transport::Server::builder()
             .add_service(KvServer::new(node.clone()))
             .add_service(AdminServer::new(node.clone()))
+            .add_service(UsersServer::new(node.clone()))
             .add_service(BackupsServer::new(node.clone()))
             .serve_with_incoming(TcpListenerStream::new(listener));
         tokio::spawn(server);
@@ -474,6 +476,32 @@ impl Kv for MockNode {
         batch_write: kv::BatchWriteRequest => kv::BatchWriteResponse;
         scan: kv::ScanRequest => kv::ScanResponse;
         transact: kv::TransactRequest => kv::TransactResponse;
+    }
+}
+
+#[tonic::async_trait]
+impl Users for MockNode {
+    async fn list(
+        &self,
+        _: Request<admin::UserListRequest>,
+    ) -> UnaryResult<admin::UserListResponse> {
+        Ok(Response::new(admin::UserListResponse::default()))
+    }
+
+    not_served! {
+        whoami: admin::WhoamiRequest => admin::WhoamiResponse;
+        check: admin::CheckRequest => admin::CheckResponse;
+        role_create: admin::RoleCreateRequest => admin::AccessResponse;
+        role_delete: admin::RoleDeleteRequest => admin::AccessResponse;
+        role_grant: admin::RoleGrantRequest => admin::AccessResponse;
+        role_revoke: admin::RoleRevokeRequest => admin::AccessResponse;
+        user_create: admin::UserCreateRequest => admin::AccessResponse;
+        user_roles: admin::UserRolesRequest => admin::AccessResponse;
+        user_password: admin::UserPasswordRequest => admin::AccessResponse;
+        user_revoke: admin::UserRevokeRequest => admin::AccessResponse;
+        user_delete: admin::UserDeleteRequest => admin::AccessResponse;
+        export: admin::UserExportRequest => admin::UserExportResponse;
+        import: admin::UserImportRequest => admin::AccessResponse;
     }
 }
 

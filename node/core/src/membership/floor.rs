@@ -1,4 +1,4 @@
-//! Keeps a node out of a cluster whose feature level is below [`FeatureLevel::FLOOR`], and decides when to raise it there.
+//! Keeps a node out of a cluster whose feature level is below `FeatureLevel::FLOOR`, and decides when to raise it there.
 //!
 //! Below the floor, a node runs only the control group's Raft protocol, a quorum recovery and the raise. It rejects
 //! requests, and its other groups neither tick, receive nor propose. It therefore stores nothing that the cluster's old
@@ -8,10 +8,7 @@
 //! serving. It waits instead until no old node has tried to connect for `QUIET_MS`.
 
 use crate::api::peer_message::PeerMessage;
-use crate::api::request::{ControlRequest, Request};
-use crate::catalog::feature_level::FeatureLevel;
 use crate::ids::GroupId;
-use crate::node_context::NodeContext;
 use crate::time::Now;
 
 /// Five times the longest interval at which a node of any release tries to connect.
@@ -32,21 +29,6 @@ impl OldNodeWatch {
     pub(super) fn is_quiet(&self, now: Now) -> bool {
         now.mono_ns >= self.last_heard.after_ms(QUIET_MS)
     }
-}
-
-impl NodeContext {
-    /// Returns whether this node has a catalog, and its level is below the floor.
-    pub(crate) fn is_below_floor(&self) -> bool {
-        self.catalog.level < FeatureLevel::FLOOR && self.catalog.revision > 0
-    }
-}
-
-/// Returns whether a node below the floor serves `request`.
-pub(crate) const fn serves(request: &Request) -> bool {
-    matches!(
-        request,
-        Request::Local(_) | Request::Control(ControlRequest::UpgradeFinish)
-    )
 }
 
 /// Returns whether a node below the floor handles `message`.

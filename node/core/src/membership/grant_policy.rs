@@ -28,7 +28,8 @@ pub(super) fn due_change(
         let announced = announcements.get(node);
         announced.is_some_and(|announced| announced.grants == needed)
     });
-    is_unanimous.then_some(!catalog.grants_required)
+    // Before the bootstrap, there are no members.
+    (is_unanimous && catalog.revision > 0).then_some(!catalog.grants_required)
 }
 
 #[cfg(test)]
@@ -50,6 +51,7 @@ mod tests {
         Catalog {
             nodes: [1, 2].map(|id| (NodeId(id), record.clone())).into(),
             grants_required,
+            revision: 1,
             ..Catalog::default()
         }
     }
@@ -84,5 +86,10 @@ mod tests {
         let mut awaiting = catalog(false);
         awaiting.nodes.get_mut(&NodeId(2)).unwrap().generation = 1;
         assert_eq!(change(&awaiting, &[Required, ByCertificate]), Some(true));
+    }
+
+    #[test]
+    fn nothing_changes_before_the_bootstrap() {
+        assert_eq!(change(&Catalog::default(), &[Required]), None);
     }
 }

@@ -15,7 +15,6 @@ use crate::consensus::{Group, Proposer, RequestPath};
 use crate::core::Core;
 use crate::error::Error;
 use crate::ids::{GroupId, NodeId, RequestId};
-use crate::membership::floor;
 use crate::node_context::NodeContext;
 use crate::replica::Replica;
 use crate::requests::{validate_write, zone_acks};
@@ -30,7 +29,7 @@ impl Core {
             origin,
             deadline_ns,
         } = from;
-        let is_too_old = self.node.is_below_floor() && !floor::serves(&request.body);
+        let is_too_old = self.node.is_below_floor() && !request.body.is_served_below_floor();
         if is_too_old || !self.members.can_accept(&self.node, origin, &request.body) {
             return self.tracker.respond(origin, Err(Error::NotAdmitted));
         }

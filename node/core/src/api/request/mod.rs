@@ -108,6 +108,14 @@ impl Request {
         }
     }
 
+    /// Returns whether a node serves this request while its cluster is below the floor.
+    pub(crate) const fn is_served_below_floor(&self) -> bool {
+        matches!(
+            self,
+            Self::Local(_) | Self::Control(ControlRequest::UpgradeFinish)
+        )
+    }
+
     /// Returns the lowest feature level at which all nodes understand this request, or the first level if those of the
     /// previous release do.
     pub(crate) fn required_level(&self) -> FeatureLevel {
