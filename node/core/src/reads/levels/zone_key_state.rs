@@ -131,6 +131,10 @@ pub(super) fn key_state_response(
         return None;
     };
     let meta = group.complete_shard()?.meta();
+    // The replica may lack writes that it has acknowledged.
+    if group.is_vote_held() {
+        return Some(Err(Error::NoQuorum));
+    }
     if let Err(error) = group.check_preconditions(node, AccessKind::LinearizableRead) {
         return Some(Err(error));
     }
