@@ -229,6 +229,7 @@ impl SimDisk {
             .crash_by_sector(SECTOR_BYTES, |bytes| bytes * share / 100, is_written);
 
         let kept = self.crash_tables(rng);
+        self.files = Arc::new(self.files.detach());
         self.files.crash();
         self.mark.crash(!is_torn || self.doomed_tail.is_some());
         #[expect(clippy::expect_used, reason = "the panic fails the run")]

@@ -44,6 +44,16 @@ impl MemoryFiles {
         }
     }
 
+    /// Moves all files to a new directory, so that the engine of a crashed process cannot delete any
+    /// when it is dropped.
+    #[must_use]
+    pub fn detach(&self) -> Self {
+        Self {
+            files: Mutex::new(std::mem::take(&mut self.files.lock())),
+            changes_left: Mutex::default(),
+        }
+    }
+
     /// Simulates a power loss on a file system that orders data writes. `surviving` receives the
     /// number of unsynced bytes of a file, and returns how many of them the file keeps. Of those,
     /// the sectors of `sector_bytes` for which `is_written` returns false are zeros.
