@@ -23,12 +23,18 @@ pub const OPENING_BALANCE: i64 = 100;
 const LISTS: u64 = 5;
 const REGISTERS: u64 = 5;
 const PAIRS: u64 = 3;
-const GROUPS: u64 = 3;
+
 const FORK_KEYS: u64 = 3;
 
 /// The interval after which the list-append and write-skew workloads switch to new keys. The
 /// long-fork workload switches four times as often.
 const KEY_ROTATION_NS: u64 = 12 * SEC;
+
+/// The interval after which the phantom workload switches to a new, empty group.
+const CLAIM_ROTATION_NS: u64 = 3 * SEC;
+
+/// How long all clients claim a new group. A phantom needs two claims of an empty group that overlap.
+const CLAIM_RUSH_NS: u64 = SEC / 8;
 
 /// One read or write of a list or register.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -156,6 +162,12 @@ impl TxnProgram {
     /// each call.
     pub fn draw(rng: &mut SmallRng, now: u64, mut next_value: impl FnMut() -> u64) -> Self {
         let rotation = now / KEY_ROTATION_NS;
+        let group = now / CLAIM_ROTATION_NS;
+        if now % CLAIM_ROTATION_NS < CLAIM_RUSH_NS {
+            let name = next_value();
+            return Self::Claim { group, name };
+        }
+
         match rng.between(0, 100) {
             0..30 => {
                 let mode = draw_read_mode(rng, 0.2);
@@ -189,10 +201,10 @@ impl TxnProgram {
                 Self::ReadPair(rotation * PAIRS + rng.between(0, PAIRS), mode)
             }
             83..91 => Self::Claim {
-                group: rng.between(0, GROUPS),
+                group,
                 name: next_value(),
             },
-            91..94 => Self::ScanGroup(rng.between(0, GROUPS)),
+            91..94 => Self::ScanGroup(group),
             94..97 => Self::ForkWrite {
                 group: now / (KEY_ROTATION_NS / 4),
                 key: rng.between(0, FORK_KEYS),
