@@ -227,7 +227,7 @@ fn slow_node_is_not_reported_as_partitioned() {
 fn link_and_node_failures_are_not_reported_as_zone_failures() {
     ClusterStatuses::healthy()
         .partition("a", &["c"])
-        .expect_text("The network link between zones a and c has been down since 14:02 UTC. Reads and writes are served normally.");
+        .expect_text("The network link between zones a and c has been down since 14:02 UTC, and their messages pass through b. Reads and writes are served normally.");
     ClusterStatuses::healthy()
         .partition("b2", &[""])
         .without("b2")

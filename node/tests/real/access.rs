@@ -246,6 +246,7 @@ async fn node_cannot_connect_under_the_id_of_another_node() {
     let mut link = async |node| {
         let handshake = Handshake {
             protocol: 1,
+            level: meridian_core::catalog::feature_level::FeatureLevel::FLOOR.0,
             cluster: "test".to_owned(),
             node,
             zone: "a".to_owned(),

@@ -44,6 +44,7 @@ async fn open_framed(cluster: &Cluster) -> TcpStream {
 async fn claim_error(channel: Channel) -> Status {
     let handshake = peer::Handshake {
         protocol: 1,
+        level: meridian_core::catalog::feature_level::FeatureLevel::FLOOR.0,
         cluster: "test".into(),
         node: 2,
         zone: "a".into(),

@@ -279,6 +279,7 @@ async fn node_keeps_serving_after_random_bytes_on_any_port() {
 fn handshake(cluster: &str, node: u64) -> peer::Frame {
     let handshake = peer::Handshake {
         protocol: 1,
+        level: meridian_core::catalog::feature_level::FeatureLevel::FLOOR.0,
         cluster: cluster.into(),
         node,
         zone: "b".into(),

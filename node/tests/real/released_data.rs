@@ -2,6 +2,7 @@
 
 use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_proto::admin::v1 as pb;
+use meridian_proto::admin::v1::admin_client::AdminClient;
 
 use crate::cluster::{Cluster, eventually};
 use crate::grants::reason;
@@ -127,7 +128,9 @@ async fn data_below_the_floor_waits_for_a_manual_upgrade_and_names_the_ways_out(
     );
     cluster.spawn(0);
 
-    let mut admin = cluster.admin(0).await;
+    let mut admin = eventually(async || AdminClient::connect(cluster.url(0)).await)
+        .await
+        .unwrap();
     let problem = eventually(async || {
         let status = admin.status(pb::StatusRequest::default()).await.ok();
         status

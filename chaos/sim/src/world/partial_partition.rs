@@ -10,11 +10,12 @@
 //! In other runs the whole link between two zones stays cut, in one direction or in both. Both still
 //! reach a third zone, so every zone must serve writes and linearizable reads of every shard.
 
+use meridian_core::ids::ShardId;
 use rand::rngs::SmallRng;
 
 use super::World;
 use crate::network::Network;
-use crate::node::SimNode;
+use crate::node::{SimNode, node_index};
 use crate::rng::{RandomDraws, RngStreams};
 
 /// Fraction of partial partitions that separate a node from only one other zone instead of all of
@@ -22,6 +23,8 @@ use crate::rng::{RandomDraws, RngStreams};
 const ONE_ZONE_SHARE: f64 = 0.3;
 /// Fraction of runs in which two nodes are partitioned.
 const TWO_NODES_SHARE: f64 = 0.25;
+/// Fraction of partitioned nodes that are chosen because they lead a shard.
+const LEADER_SHARE: f64 = 0.5;
 
 /// Fraction of partial partitions that cut the link between two zones, where a third one exists.
 const ZONE_LINK_SHARE: f64 = 0.35;
@@ -33,7 +36,10 @@ impl World {
     /// Starts the partial partition, if the scenario has one. Must be called after all other faults
     /// are healed.
     pub(super) fn start_partial_partition(&mut self) {
-        if !self.scenario.ends_partitioned || self.latest_catalog.revision == 0 {
+        let is_formed = |node| self.catalog_of(node).is_some_and(|own| own.revision > 0);
+        let mut members = (0..self.nodes.len()).filter(|node| self.is_member(*node));
+        let has_cluster = self.latest_catalog.revision > 0 || members.all(is_formed);
+        if !self.scenario.ends_partitioned || !has_cluster {
             return;
         }
 
@@ -114,7 +120,10 @@ impl World {
                 .aimed
                 .last_victim
                 .filter(|node| self.nodes_in(zone).contains(node));
+            // Leaders gather on one node, and only they replicate to other zones.
+            let leader = self.first_shard_leader_in(zone);
             let node = victim
+                .or_else(|| leader.filter(|_| rng.chance(LEADER_SHARE)))
                 .unwrap_or_else(|| self.pick_node_in(zone, rng.index(self.nodes_in(zone).len())));
             let links = self.choose_links_to_cut(node, &mut rng);
             if !self.has_relay(node) {
@@ -124,6 +133,14 @@ impl World {
             self.liveness.cut_links.extend(links);
             self.liveness.cut_off_nodes.push(node);
         }
+    }
+
+    /// Returns the node of `zone` that leads the first shard, if the zone's nodes know of one.
+    fn first_shard_leader_in(&self, zone: usize) -> Option<usize> {
+        let (serving, members) = (self.observer.lineage().serving(), self.nodes_in(zone));
+        let leader_of = |node: &usize| self.nodes.get(*node)?.leader_of(serving, ShardId(0));
+        let mut leaders = members.iter().filter_map(leader_of).map(node_index);
+        leaders.find(|leader| members.contains(leader))
     }
 
     /// Returns whether `node` is a member or is joining, and knows another member in its own zone

@@ -7,7 +7,6 @@ use meridian_causal::ZoneId;
 use super::conflict_policy::ConflictPolicy;
 use super::leader_layout::LeaderLayout;
 use super::pop_policy::PopPolicy;
-use super::wan_settings::ReadLeases;
 
 /// The default time for which a last-writer-wins keyspace keeps the siblings that lost to a newer
 /// one: one week, which leaves an operator time to inspect them.
@@ -37,7 +36,7 @@ pub trait SettingValue: Sized {
 }
 
 /// Returns the one of `values` that prints as `text`.
-fn choose<T: SettingValue + Copy>(
+pub(super) fn choose<T: SettingValue + Copy>(
     values: &[T],
     text: &str,
     expected: &'static str,
@@ -66,16 +65,6 @@ impl SettingValue for bool {
 
     fn print(self, _zones: &ZoneNames) -> String {
         if self { "on" } else { "off" }.to_owned()
-    }
-}
-
-impl SettingValue for ReadLeases {
-    fn parse(text: &str, _zones: &ZoneNames) -> Result<Self, SettingError> {
-        choose(&Self::ALL, text, "off, leader or all")
-    }
-
-    fn print(self, _zones: &ZoneNames) -> String {
-        self.name().to_owned()
     }
 }
 

@@ -9,6 +9,7 @@ use meridian_causal::ZoneId;
 use serde::{Deserialize, Serialize};
 
 use super::replication_policy::{Mode, Policy};
+use super::setting_values::{SettingError, SettingValue, ZoneNames, choose};
 
 /// The number of zones that `ReadLeases::All` supports. A follower obtains its lease from the leader
 /// alone, and the two are a majority only of three voters.
@@ -48,6 +49,16 @@ impl ReadLeases {
         } else {
             self
         }
+    }
+}
+
+impl SettingValue for ReadLeases {
+    fn parse(text: &str, _zones: &ZoneNames) -> Result<Self, SettingError> {
+        choose(&Self::ALL, text, "off, leader or all")
+    }
+
+    fn print(self, _zones: &ZoneNames) -> String {
+        self.name().to_owned()
     }
 }
 

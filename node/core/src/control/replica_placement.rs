@@ -60,8 +60,14 @@ pub(crate) fn initial_catalog(
     }
     let near = catalog.zones.keys().next().copied().unwrap_or_default();
     let policy = policy.resolve(&catalog, near)?;
+    // Under the placement rules of the first level, a zone that starts with two nodes stores this keyspace on both.
+    let first = Catalog {
+        level: FeatureLevel::FIRST,
+        ..catalog.clone()
+    };
+    let has_witness = !catalog.zone_states.witnesses.is_empty();
     let keyspace = new_keyspace(
-        &catalog,
+        if has_witness { &catalog } else { &first },
         KeyspaceId::DEFAULT,
         "default",
         shards,
@@ -459,13 +465,12 @@ pub(super) mod tests {
         assert!(initial_catalog(&seed(2, 1), 6, policy, 7, [0; 32], 9).is_err());
     }
 
-    /// Builds the catalog of a new cluster whose zones have `sizes` nodes, after its feature level
-    /// was raised and the control group's voters were spread over the zones.
+    /// Builds the catalog of a new cluster whose zones have `sizes` nodes, after
+    /// the control group's voters were spread over the zones.
     fn corrected_catalog(sizes: &[u64]) -> Catalog {
         let seed = uneven_seed(sizes);
         let mut catalog = initial_catalog(&seed, 1, Policy::default(), 7, [0; 32], 9).unwrap();
-        assert_eq!(spread_control_voters(&catalog), None, "voters cannot move");
-        catalog.level = FeatureLevel::NEWEST;
+
         if let Some(request) = spread_control_voters(&catalog) {
             let op = ControlOp::Nodes(Box::new(request));
             apply(&mut catalog, op).unwrap();

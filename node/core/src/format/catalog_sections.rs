@@ -43,7 +43,10 @@ fn read_settings<T: DeserializeOwned, S: IntoIterator<Item = Setting>>(
     settings_of: impl Fn(T) -> S,
 ) -> Result<(), RecordError> {
     for (lineage, value) in record::decode_body::<BTreeMap<KeyspaceId, T>>(bytes)? {
-        catalog.change_settings(lineage, settings_of(value).into_iter().collect());
+        catalog.lineages.update(lineage, |record| {
+            let stored = record.settings.specified().chain(settings_of(value));
+            record.settings = stored.collect();
+        });
     }
     Ok(())
 }

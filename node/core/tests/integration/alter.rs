@@ -259,13 +259,14 @@ fn isolated_zone_blocks_an_alter_but_not_clients_and_the_alter_can_be_cancelled(
 /// The copy shares each node's event loop with client requests, so it must proceed in small steps.
 #[test]
 fn large_shard_is_copied_completely_in_small_turns() {
-    const RECORD_BYTES_MAX: usize = 300;
-    let mut world = SimulatedZones::new(1);
-    let mut acked = AckedWrites::default();
-    while acked.0.len() < 3 * ANTI_ENTROPY_QUEUE_RECORDS {
-        acked.write_in_each_zone(&mut world);
-    }
-    world.run(5_000);
+    // Keys without siblings would be staged in pages, and loaded as tables in the background.
+    const VERSION_BYTES_MAX: usize = 300;
+    const RECORD_BYTES_MAX: usize = 2 * VERSION_BYTES_MAX;
+    const KEYS: usize = 3 * ANTI_ENTROPY_QUEUE_RECORDS;
+    let (mut world, mut acked) = (
+        crate::slow_copies::with_conflicts(1, KEYS),
+        AckedWrites::default(),
+    );
     world.turn_bytes_max = 0;
     request_alter(&mut world, change_to(Mode::Sync)).unwrap();
     run_until_mode(&mut world, Mode::Sync, &mut acked);
@@ -275,6 +276,7 @@ fn large_shard_is_copied_completely_in_small_turns() {
         "{max_bytes} bytes in a turn"
     );
     world.run(5_000);
+    assert!((0..KEYS).all(|key| world.converged_values(&format!("k{key}")) == ["v", "w"]));
     acked.assert_all_present(&world);
     world.assert_equal_digests();
 }

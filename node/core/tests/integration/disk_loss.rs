@@ -119,7 +119,11 @@ fn wiped_zone_never_reports_a_key_as_absent_that_other_zones_have() {
         Err(Error::DiskLost),
         "another zone has the key"
     );
-    world.write(LOST, "k3", "since").unwrap();
+    // Writes wait until the group has logged which op ids it may have lost.
+    assert!((0..100).any(|_| {
+        world.run(TICK_MS);
+        world.write(LOST, "k3", "since").is_ok()
+    }));
     for _ in 0..100 {
         world.run(TICK_MS);
         match world.get(LOST, "k4", ReadLevel::Linearizable) {

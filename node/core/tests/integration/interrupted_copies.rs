@@ -91,9 +91,11 @@ fn depose(world: &mut SimulatedZones, node: usize) {
 /// Runs `copy_keys` with the sender and the receiver on different nodes.
 fn with_remote_sender() -> (SimulatedZones, Envelope) {
     let mut world = with_keys(3, KEYS);
-    for node in [0, 3, 6] {
-        let leader = world.leader(node, world.keyspace(node), ShardId(0));
-        depose(&mut world, leader.unwrap());
+    // The first node of each zone will lead the successor.
+    for node in [6, 3, 0] {
+        if world.leader(node, world.keyspace(node), ShardId(0)) == Some(node) {
+            depose(&mut world, node);
+        }
     }
 
     let request = copy_keys(&mut world);

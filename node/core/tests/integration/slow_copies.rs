@@ -22,7 +22,7 @@ pub(crate) fn with_keys(per_zone: usize, keys: usize) -> SimulatedZones {
 }
 
 /// Returns a cluster whose keys have two siblings each, so that a copy must join them one by one.
-fn with_conflicts(per_zone: usize, keys: usize) -> SimulatedZones {
+pub(crate) fn with_conflicts(per_zone: usize, keys: usize) -> SimulatedZones {
     let mut world = with_keys(per_zone, keys);
     for key in 0..keys {
         let write = world.build_write(0, &format!("k{key}"), Content::Value("w".into()));

@@ -65,6 +65,7 @@ impl TestReplica {
 #[test]
 fn broadest_reason_is_reported_first_and_then_transient_ones() {
     let mut replica = TestReplica::only_voter();
+    replica.commit_op(Op::MarkOpIdsLost { before_ms: 1 });
     replica.commit_op(Op::Seal { round: 1 });
     replica.fill_disk();
     replica.group.disk_lost = true;

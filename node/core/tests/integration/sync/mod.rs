@@ -9,6 +9,7 @@ use meridian_causal::{Content, OpId, ZoneId};
 use meridian_core::Error;
 use meridian_core::api::lease::LeaseAcquire;
 use meridian_core::api::node_condition::NodeCondition;
+use meridian_core::api::peer_message::PeerMessage;
 use meridian_core::api::read_levels::AnnotatedRead;
 use meridian_core::api::request::{
     LocalRequest, ReadLevel, ReadResult, Request, Response, ShardRequest, ZoneLag,
@@ -62,10 +63,12 @@ fn node_without_a_replica_serves_eventual_reads_from_the_replica_in_its_zone() {
 #[test]
 fn followers_learn_of_a_commit_quickly_without_a_further_append() {
     let mut world = SyncCluster::new(1, Policy::default());
-    world.put_ok(0, "old");
-    world.run(200);
-    world.put_ok(0, "new");
     let leader = world.leader().unwrap();
+    world.put_ok(leader, "old");
+    world.run(200);
+    // With these messages, a follower would commit by itself.
+    world.script.delay_if = Some(|_, sent| matches!(sent.message, PeerMessage::FastPath { .. }));
+    world.put_ok(leader, "new");
     let others: Vec<usize> = (0..3).filter(|node| *node != leader).collect();
     for node in &others {
         let found = world.get_ok(*node, ReadLevel::Eventual);
@@ -83,7 +86,14 @@ fn response_does_not_wait_for_the_fsync_of_a_later_write() {
     let leader = world.leader().unwrap();
     let first = world.submit_put(leader, "first");
     // Both followers persist the entry. Their acknowledgements are still in flight.
+    let drop_fast_path = |world: &mut SyncCluster| {
+        world
+            .messages
+            .retain(|sent| !matches!(sent.message, PeerMessage::FastPath { .. }))
+    };
+    drop_fast_path(&mut world);
     world.deliver_some(2);
+    drop_fast_path(&mut world);
     let (durability, second) = world.deliver_with_put("second");
     assert_eq!(durability, Durability::Buffered);
     assert!(matches!(world.take_response(first), Some(Ok(_))));
@@ -235,14 +245,12 @@ fn leadership_moves_to_the_zone_that_writes_and_stays_there() {
     let mut world = SyncCluster::new(1, Policy::default());
     let first = world.leader().unwrap();
     let writer = (first + 1) % 3;
-    for _ in 0..40 {
-        world.put_ok(writer, "w");
+    for _ in 0..10 {
+        for _ in 0..40 {
+            world.put_ok(writer, "w");
+        }
+        world.run(5 * ELECTION_MS);
     }
-    world.run(11 * ELECTION_MS);
-    for _ in 0..40 {
-        world.put_ok(writer, "w");
-    }
-    world.run(10 * ELECTION_MS);
     assert_eq!(world.leader(), Some(writer));
     for node in [first, writer] {
         world.put_ok(node, "w");

@@ -12,7 +12,9 @@ mod views;
 use bytes::Bytes;
 use meridian_causal::{Content, OpId, SiblingSet};
 use meridian_core::api::internal_requests::InternalRequest;
+use meridian_core::api::node_condition::NodeCondition;
 use meridian_core::api::peer_message::PeerMessage;
+use meridian_core::api::request::ControlRequest;
 use meridian_core::api::request::{
     LocalRequest, Query, Read, ReadLevel, ReadResult, Request, Response, Write,
 };
@@ -20,6 +22,7 @@ use meridian_core::api::transaction::{
     Transaction, TransactionAction, TransactionComparison, ViewHandle,
 };
 use meridian_core::api::write::WriteIntent;
+use meridian_core::catalog::leader_layout::{LeaderChange, LeaderLayout};
 use meridian_core::catalog::{Policy, shard_of};
 use meridian_core::ids::{KeyspaceId, NodeId, RequestId, ShardId};
 use meridian_core::marks::Mark;
@@ -28,7 +31,7 @@ use meridian_core::{Error, Input};
 use meridian_storage::Engine;
 
 use crate::cores;
-use crate::cores::{Cluster, RequestResult, TICK_MS, TestScript, wraps_cluster};
+use crate::cores::{Cluster, RequestResult, TICK_MS, TestScript, node_id, wraps_cluster};
 
 const NODES: usize = 3;
 const SHARDS: u16 = 4;
@@ -151,16 +154,26 @@ impl TransactionCluster {
         cluster.starts = seed * 10;
         cluster.add_nodes(initial_members);
         cluster.run(LONG_MS);
+
+        let (name, layout) = ("default".to_owned(), Some(LeaderLayout::Spread));
+        cluster
+            .call(
+                0,
+                ControlRequest::Leaders(LeaderChange::Pin { name, layout }),
+            )
+            .unwrap();
+        cluster.run(3 * LONG_MS);
         Self { cluster }
     }
 
     /// Returns a cluster in which the last node leads no shard.
     fn with_follower_only_node(seed: u8) -> Self {
         let mut world = Self::from_seed(seed);
-        world.script.raft_isolated = Some(NODES - 1);
-        world.run(LONG_MS);
-        world.script.raft_isolated = None;
-        world.run(LONG_MS);
+        let (node, condition) = (node_id(NODES - 1), NodeCondition::Slow);
+        for receiver in 0..NODES {
+            world.input(receiver, Input::NodeCondition { node, condition });
+        }
+        world.run(2 * LONG_MS);
         world
     }
 
