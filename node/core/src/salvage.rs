@@ -143,7 +143,8 @@ fn repair_streams(
 
     let has_outbox = check_outbox(read, group.into(), meta, batch)?;
     let has_pages = check_staged_pages(read, group.into(), &meta.staged, batch)?;
-    if !is_only_voter && !(has_outbox && has_pages) {
+    let is_complete = has_outbox && has_pages;
+    if !is_only_voter && !is_complete {
         log.require_snapshot();
         return Ok(true);
     }

@@ -23,6 +23,7 @@ mod cluster;
 mod connections;
 #[cfg(test)]
 mod damaged_journal;
+#[cfg(test)]
 mod damaged_values;
 #[cfg(test)]
 mod disk_loss;
@@ -42,6 +43,7 @@ mod join;
 mod key_redaction;
 #[cfg(test)]
 mod keyspace_options;
+#[cfg(test)]
 mod lag_and_digests;
 #[cfg(test)]
 mod large_responses;

@@ -204,13 +204,14 @@ impl TargetCluster {
 
 /// Explains a failed load whose hidden keyspace has disappeared. `operation` is the command's verb.
 pub(crate) fn explain_abandoned(failure: Failure, operation: &str) -> Failure {
-    match failure {
-        Failure::Client(error) if is_keyspace_not_found(&error) => Failure::other(format!(
-            "the {operation} was abandoned, and its keyspace was not created: a node has lost data that was already loaded, or \
-             another command has replaced or deleted the unfinished keyspace; {operation} again once `kv health` passes"
-        )),
-        other => other,
+    if !matches!(&failure, Failure::Client(error) if is_keyspace_not_found(error)) {
+        return failure;
     }
+
+    Failure::other(format!(
+        "the {operation} was abandoned, and its keyspace was not created: a node has lost data that was already loaded, or \
+             another command has replaced or deleted the unfinished keyspace; {operation} again once `kv health` passes"
+    ))
 }
 
 fn is_keyspace_not_found(error: &Error) -> bool {

@@ -183,7 +183,7 @@ impl Lineages {
         let mut rest = self.clone();
         for lineage in self.0.keys() {
             rest.update(*lineage, |record| {
-                record.settings = KeyspaceSettings::default()
+                record.settings = KeyspaceSettings::default();
             });
         }
         rest

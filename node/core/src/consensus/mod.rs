@@ -265,6 +265,27 @@ macro_rules! view_of {
     };
 }
 
+/// Makes a state machine and its log agree on their positions. Returns the applied index for Raft.
+fn align_with_log(
+    machine: &mut StateMachine,
+    log: &mut GroupLog,
+    replica: ReplicaId,
+) -> Result<u64, Error> {
+    if !log.is_installing() {
+        // An initial member starts with a compacted bootstrap entry, which its state machine
+        // may not have applied yet.
+        machine.skip_to(log.truncated().index);
+        log.restore_unlogged_position(machine.applied(), replica);
+    }
+    log.compact_damaged(machine.applied())?;
+
+    let applied = machine
+        .applied()
+        .min(log.hard_state().commit)
+        .max(log.truncated().index);
+    Ok(applied)
+}
+
 impl Group {
     /// Opens a group from a log and a state machine that were just created or loaded.
     pub(crate) fn open(
@@ -276,17 +297,7 @@ impl Group {
     ) -> Result<Self, Error> {
         let clock = RaftClock::new(id, &config.timing);
         let election_ticks = clock.core_election_ticks();
-        if !log.is_installing() {
-            // An initial member starts with a compacted bootstrap entry, which its state machine
-            // may not have applied yet.
-            machine.skip_to(log.truncated().index);
-            log.restore_unlogged_position(machine.applied(), replica);
-        }
-        log.compact_damaged(machine.applied())?;
-        let applied = machine
-            .applied()
-            .min(log.hard_state().commit)
-            .max(log.truncated().index);
+        let applied = align_with_log(&mut machine, &mut log, replica)?;
         let raft_config = raft_config(id, replica, applied, config);
         let rollback_detector = RollbackDetector::new(log.last_entry_index(), &machine);
         // A replica grants leases only after it has stored a leader's term, which is at least 2.

@@ -404,8 +404,7 @@ mod tests {
             mode,
             ..Policy::default()
         };
-        let catalog = initial_catalog(&seed, 32, policy, 7, [0; 32], 9).unwrap();
-        catalog
+        initial_catalog(&seed, 32, policy, 7, [0; 32], 9).unwrap()
     }
 
     fn join(catalog: &mut Catalog, node: u64) {

@@ -109,12 +109,12 @@ impl CatalogSections {
                 USER_RATES => catalog.user_rates = record::decode_body(bytes)?,
                 DELETED_EPOCH => catalog.deleted_epoch = record::decode_body(bytes)?,
                 PINNED_LEADERS => {
-                    read_settings(catalog, bytes, |layout| [Setting::Leaders(Some(layout))])?
+                    read_settings(catalog, bytes, |layout| [Setting::Leaders(Some(layout))])?;
                 }
                 BUSY_NODES => catalog.busy_nodes = record::decode_body(bytes)?,
                 HISTORY_LENGTHS => read_settings(catalog, bytes, |time| [Setting::History(time)])?,
                 STRICT_ZONES => {
-                    read_settings(catalog, bytes, |is_on| [Setting::StrictZones(is_on)])?
+                    read_settings(catalog, bytes, |is_on| [Setting::StrictZones(is_on)])?;
                 }
                 SETTINGS => read_settings(catalog, bytes, |list: Vec<Setting>| list)?,
                 unknown => {

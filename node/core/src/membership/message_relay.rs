@@ -115,7 +115,6 @@ impl Membership {
     /// Recomputes which node relays the messages for each unreachable node, and which nodes are
     /// down. Runs on core 0 after a reachability check, when a link connects or closes, and when a
     /// node that was down responds.
-
     pub(crate) fn update_peer_routes(
         &mut self,
         node: &mut NodeContext,

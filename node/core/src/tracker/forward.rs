@@ -68,7 +68,7 @@ impl RequestTracker {
         mut request: Request,
     ) {
         let leader = self.remote_leader(node, routed.group);
-        let has_fast_path = node.has_fast_path(routed.group, &request);
+        let has_fast_path = super::zone_replica::has_fast_path(routed.group, &request);
         let target = if claim_forward_hop(routed.origin, &mut request) {
             let replica = has_fast_path.then(|| self.zone_replica(node, routed.group));
             replica.flatten().or(leader)

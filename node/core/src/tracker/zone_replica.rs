@@ -15,19 +15,19 @@ use crate::tracker::RequestTracker;
 /// then, a node that has crashed counts as down.
 const BYPASS_MS: u64 = 5_000;
 
-impl NodeContext {
-    /// Returns whether a follower of `group` may be able to complete `request`.
-    pub(super) fn has_fast_path(&self, group: GroupId, request: &Request) -> bool {
-        group.spans_zones()
-            && (matches!(
-                request,
-                Request::Shard(
-                    ShardRequest::Write(_, WriteKind::Plain | WriteKind::Zones(..=2))
-                        | ShardRequest::Transact(_, ..=2)
-                )
-            ) || request.as_read().is_some_and(Read::has_fast_path))
-    }
+/// Returns whether a follower of `group` may be able to complete `request`.
+pub(super) fn has_fast_path(group: GroupId, request: &Request) -> bool {
+    group.spans_zones()
+        && (matches!(
+            request,
+            Request::Shard(
+                ShardRequest::Write(_, WriteKind::Plain | WriteKind::Zones(..=2))
+                    | ShardRequest::Transact(_, ..=2)
+            )
+        ) || request.as_read().is_some_and(Read::has_fast_path))
+}
 
+impl NodeContext {
     /// Returns whether a request comes from a client of this zone, directly or through another node.
     pub(crate) fn is_from_own_zone(&self, origin: RequestOrigin) -> bool {
         match origin {

@@ -140,7 +140,10 @@ mod tests {
             ("max-size", "7"),
         ]);
         let restored = restored_from_wire(&Catalog::default(), &backed_up).unwrap();
-        assert_eq!(Vec::from_iter(restored.specified()), [Setting::MaxSize(7)]);
+        assert_eq!(
+            restored.specified().collect::<Vec<_>>(),
+            [Setting::MaxSize(7)]
+        );
     }
 
     #[test]

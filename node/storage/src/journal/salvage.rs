@@ -127,7 +127,9 @@ impl JournalEngine {
             let is_in_order = frame.number <= inserted.progress.frame + 1;
             if !is_in_order || !self.apply_frame(&file, number, &frame, inserted)? {
                 let batch = decode(&file, number, &frame, [true; 2]);
-                let ops = batch.iter().flat_map(|batch| batch.table_ops());
+                let ops = batch
+                    .iter()
+                    .flat_map(super::pending_batch::PendingBatch::table_ops);
                 salvage
                     .loss
                     .discarded_keys

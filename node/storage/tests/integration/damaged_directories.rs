@@ -63,7 +63,7 @@ impl Damage {
                 .for_each(|byte| *byte = 0),
             (Self::ZeroedEnd, Some((_, at))) => bytes[at..].fill(0),
             (Self::Cut, Some((at, near_end))) => {
-                bytes.truncate(if rng.random() { at } else { near_end })
+                bytes.truncate(if rng.random() { at } else { near_end });
             }
         }
         fs::write(path, bytes).unwrap();

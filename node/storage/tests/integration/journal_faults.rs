@@ -160,7 +160,9 @@ fn deleted_segments_without_live_records_are_replaced_while_the_engine_runs() {
         engine.write(&batch, Durability::Synced).unwrap();
         assert_eq!(engine.check_segment_files(), Ok(None));
 
-        deleted.iter().for_each(|number| disk.files.remove(*number));
+        for number in deleted {
+            disk.files.remove(*number);
+        }
         assert!(engine.check_segment_files().unwrap().is_some());
         assert_eq!(engine.check_segment_files(), Ok(None));
         assert_eq!(

@@ -177,7 +177,7 @@ fn catalog_sections(records: &mut Records) {
     records.catalog_section(8, |catalog| {
         for (lineage, layout) in generate::<BTreeMap<_, _>>(0) {
             catalog.lineages.update(lineage, |record| {
-                record.settings.leaders = Some(Some(layout))
+                record.settings.leaders = Some(Some(layout));
             });
         }
     });

@@ -56,7 +56,6 @@ const MOVED_SHARD_GRACE_MS: u64 = 5_000;
 
 /// The state of one shard that this core mirrors.
 #[derive(Default)]
-#[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
 pub(super) struct MirrorShard {
     state: MirrorShardRecord,
     /// The snapshot that the mirror's coordinator has ordered this shard to receive, with the

@@ -89,7 +89,7 @@ fn response_does_not_wait_for_the_fsync_of_a_later_write() {
     let drop_fast_path = |world: &mut SyncCluster| {
         world
             .messages
-            .retain(|sent| !matches!(sent.message, PeerMessage::FastPath { .. }))
+            .retain(|sent| !matches!(sent.message, PeerMessage::FastPath { .. }));
     };
     drop_fast_path(&mut world);
     world.deliver_some(2);

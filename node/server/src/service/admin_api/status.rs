@@ -35,6 +35,11 @@ fn saturated_links(links: &crate::links::Links) -> Vec<pb::SaturatedLink> {
         .collect()
 }
 
+fn upgrade_problem_to_wire((problem, advice): (String, &str)) -> pb::UpgradeProblem {
+    let advice = advice.to_owned();
+    pb::UpgradeProblem { problem, advice }
+}
+
 impl AdminService {
     pub(super) async fn current_status(&self, timeout: Duration) -> pb::StatusResponse {
         let calls = &self.calls;
@@ -71,12 +76,7 @@ impl AdminService {
             store_bytes: self.store_bytes(),
             differences: calls.cluster.config_mismatches(),
             level: catalog.level.0,
-            upgrade_problem: calls.status.floor.problem().map(|(problem, advice)| {
-                pb::UpgradeProblem {
-                    problem,
-                    advice: advice.to_owned(),
-                }
-            }),
+            upgrade_problem: calls.status.floor.problem().map(upgrade_problem_to_wire),
             level_known: calls.cluster.local.announcement.level.0,
             rise_by_hand: calls.cluster.local.announcement.manual_upgrade,
             refused: rejections_to_wire(&catalog, &health, false),

@@ -66,6 +66,35 @@ pub enum ShardOp {
 }
 
 impl ShardOp {
+    fn prepare(self, scope: &RequestScope<'_>) -> Result<PreparedRequest, ApiError> {
+        match self {
+            Self::Client(Operation::Get(get)) => scope.prepare_get(get),
+            Self::Metadata(get) => scope.prepare_metadata(get),
+            Self::Client(Operation::Put(put)) => scope.prepare_put(put, fresh_op_id),
+            Self::Client(Operation::Delete(delete)) => scope.prepare_delete(delete, fresh_op_id),
+            Self::Client(Operation::Add(add)) => scope.prepare_add(add, fresh_op_id),
+            Self::Client(Operation::BoundedWrite(write)) => {
+                scope.prepare_bounded_write(write, fresh_op_id)
+            }
+            Self::Client(Operation::ReservingGet(get)) => scope.prepare_reserving_get(get),
+            Self::Client(Operation::Expire(expire)) => scope.prepare_expire(expire, fresh_op_id),
+            Self::Client(Operation::ChangeFields(change)) => {
+                scope.prepare_change_fields(change, fresh_op_id)
+            }
+            Self::Client(Operation::ChangeMembers(change)) => {
+                scope.prepare_change_members(change, fresh_op_id)
+            }
+            Self::Client(Operation::Transact(transact)) => {
+                scope.prepare_transaction(transact, fresh_op_id)
+            }
+            Self::Validate(part) => scope.prepare_validation(part),
+            Self::Client(
+                Operation::Scan(_) | Operation::DescendingScan(_) | Operation::Validate(_),
+            ) => Err(ApiError::missing("operation on one shard")),
+            Self::Unknown => Err(ApiError::missing("write")),
+        }
+    }
+
     const fn kind(&self) -> RequestKind {
         let operation = match self {
             Self::Client(operation) => operation,
@@ -141,33 +170,7 @@ impl KvService {
         slot: &ReplyDestination<'_>,
     ) -> Result<CoreSubmission, ApiError> {
         let (kind, needs_result) = (op.kind(), op.needs_result());
-        let prepared = match op {
-            ShardOp::Client(Operation::Get(get)) => scope.prepare_get(get),
-            ShardOp::Metadata(get) => scope.prepare_metadata(get),
-            ShardOp::Client(Operation::Put(put)) => scope.prepare_put(put, fresh_op_id),
-            ShardOp::Client(Operation::Delete(delete)) => scope.prepare_delete(delete, fresh_op_id),
-            ShardOp::Client(Operation::Add(add)) => scope.prepare_add(add, fresh_op_id),
-            ShardOp::Client(Operation::BoundedWrite(write)) => {
-                scope.prepare_bounded_write(write, fresh_op_id)
-            }
-            ShardOp::Client(Operation::ReservingGet(get)) => scope.prepare_reserving_get(get),
-            ShardOp::Client(Operation::Expire(expire)) => scope.prepare_expire(expire, fresh_op_id),
-            ShardOp::Client(Operation::ChangeFields(change)) => {
-                scope.prepare_change_fields(change, fresh_op_id)
-            }
-            ShardOp::Client(Operation::ChangeMembers(change)) => {
-                scope.prepare_change_members(change, fresh_op_id)
-            }
-            ShardOp::Client(Operation::Transact(transact)) => {
-                scope.prepare_transaction(transact, fresh_op_id)
-            }
-            ShardOp::Validate(part) => scope.prepare_validation(part),
-            ShardOp::Client(
-                Operation::Scan(_) | Operation::DescendingScan(_) | Operation::Validate(_),
-            ) => Err(ApiError::missing("operation on one shard")),
-            ShardOp::Unknown => Err(ApiError::missing("write")),
-        };
-        let prepared = prepared.inspect_err(|error| {
+        let prepared = op.prepare(scope).inspect_err(|error| {
             self.calls
                 .record_rejection(scope.keyspace.id, kind, error.reason());
         })?;
