@@ -42,6 +42,9 @@ impl ScrubPosition {
     };
 }
 
+/// The pause after a pass that has taken longer than the interval, in which `kv scrub` reads its result.
+const REST_MS: u64 = 5_000;
+
 /// A shard whose replica on this node differs from the one on `peer`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ShardMismatch {
@@ -196,7 +199,8 @@ impl ScrubTracker {
     pub(crate) fn next_step(&self, now_ms: u64) -> Option<(u64, ScrubPosition)> {
         let mut state = self.state.lock();
         let is_due = self.interval_ms > 0 && now_ms.abs_diff(state.started_ms) >= self.interval_ms;
-        if state.position.is_none() && is_due {
+        let has_rested = now_ms.abs_diff(state.checked_ms) >= REST_MS.min(self.interval_ms);
+        if state.position.is_none() && is_due && has_rested {
             state.start(now_ms);
         }
         Some((state.pass, state.position.clone()?))
@@ -315,6 +319,17 @@ impl ScrubTracker {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn pass_that_outlasts_the_interval_ends_before_the_next_one_starts() {
+        let dir = tempfile::tempdir().unwrap();
+        let tracker = ScrubTracker::load(dir.path(), 10_000, 0);
+        let (pass, _) = tracker.next_step(10_000).unwrap();
+        assert!(tracker.advance(pass, None, 0, 60_000));
+
+        assert!(tracker.next_step(60_000).is_none());
+        assert!(tracker.next_step(60_000 + REST_MS).is_some());
+    }
 
     const INTERVAL_MS: u64 = 1_000;
 

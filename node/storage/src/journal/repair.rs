@@ -36,13 +36,16 @@ impl JournalEngine {
         )))
     }
 
-    /// Verifies all frames of the first segment from `number` on, and repairs the journal if one is damaged.
-    /// Returns `None` if there is no such segment.
-    pub(super) fn verify_segment(&self, number: u32) -> Result<Option<FileCheck>, StorageError> {
+    /// Verifies all frames of one segment, and repairs the journal if one is damaged. Returns `None` if none is left.
+    ///
+    /// The check goes from the newest segment to the oldest, so that it ends even if writes are faster. A `step`
+    /// other than 0 is one more than the number of the previous segment.
+    pub(super) fn verify_segment(&self, step: u32) -> Result<Option<FileCheck>, StorageError> {
         let segments = Arc::clone(&self.overlay.read().segments);
+        let previous = step.checked_sub(1).unwrap_or(u32::MAX);
         let Some(segment) = segments
-            .range(number..)
-            .next()
+            .range(..previous)
+            .next_back()
             .map(|(_, found)| Arc::clone(found))
         else {
             return Ok(None);

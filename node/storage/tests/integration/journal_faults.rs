@@ -120,6 +120,19 @@ fn verify_files(engine: &JournalEngine) -> Result<Vec<String>, StorageError> {
 }
 
 #[test]
+fn verification_ends_although_writes_are_faster() {
+    let (_disk, engine) = disk_with_frames();
+    let (mut next, mut numbers) = (Some(0), 20..200);
+    while let Some(from) = next {
+        next = engine.verify_files(from).unwrap().next;
+        for _ in 0..10 {
+            let number = numbers.next().expect("the check follows the writes");
+            append(&engine, number, record(number)).unwrap();
+        }
+    }
+}
+
+#[test]
 fn verification_repairs_damage_outside_the_live_records() {
     for (segment, offset) in [(1, 3), (2, 256 + 34), (3, 768 + 3)] {
         let (disk, engine) = disk_with_frames();
