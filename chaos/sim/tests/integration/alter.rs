@@ -29,22 +29,19 @@ fn run_seed(seed: u64, mode: Mode, topology: Topology, injected_bugs: InjectedBu
     run(options, TraceWriter::default())
 }
 
-/// Runs `seeds`, asserts that none violates a guarantee, and returns the number of completed
-/// alters: those in which a new keyspace took over the name of the altered one.
-fn count_completed_alters(seeds: std::ops::Range<u64>, mode: Mode, topology: Topology) -> u64 {
-    let reports = seeds.map(|seed| run_seed(seed, mode, topology, InjectedBugs::default()));
-    let counts = reports.map(|report| {
-        let details = report.violation.as_ref();
-        let details = details.map(|violation| violation.details.join("\n"));
-        let details = details.unwrap_or_default();
-        assert!(
-            report.violation.is_none(),
-            "{:?}\n{details}",
-            report.failure_line()
-        );
-        report.stats.alters.completed
+/// Runs seeds from `first` on, until `count` alters have completed: a new keyspace has taken over the name of the
+/// altered one. No seed may violate a guarantee.
+fn expect_alters_survived(first: u64, count: u64, mode: Mode, topology: Topology) {
+    let options = RunOptions {
+        topology: Some(topology),
+        alters: ScenarioToggle::Always,
+        ..RunOptions::plain(first, 30, mode)
+    };
+    let mut completed = 0;
+    expect_survived(options, |stats| {
+        completed += stats.alters.completed;
+        completed >= count
     });
-    counts.sum()
 }
 
 fn altered(mode: Mode, topology: Topology) -> RunOptions {
@@ -77,23 +74,23 @@ fn first_failure_line(mode: Mode, injected_bugs: InjectedBugs) -> String {
 
 #[test]
 fn guarantees_hold_when_an_async_keyspace_is_altered() {
-    assert!(count_completed_alters(1..5, Mode::Async, Topology::THREE_BY_ONE) > 1);
-    assert!(count_completed_alters(5..7, Mode::Async, Topology::THREE_BY_THREE) > 0);
+    expect_alters_survived(1, 2, Mode::Async, Topology::THREE_BY_ONE);
+    expect_alters_survived(5, 1, Mode::Async, Topology::THREE_BY_THREE);
 }
 
 #[test]
 fn guarantees_hold_when_a_sync_keyspace_is_altered() {
-    assert!(count_completed_alters(11..15, Mode::Sync, Topology::THREE_BY_ONE) > 1);
+    expect_alters_survived(11, 2, Mode::Sync, Topology::THREE_BY_ONE);
 }
 
 #[test]
 fn guarantees_hold_when_a_snapshot_keyspace_changes_mode_or_home_zone() {
-    assert!(count_completed_alters(21..25, Mode::Snapshot, Topology::THREE_BY_ONE) > 1);
+    expect_alters_survived(21, 2, Mode::Snapshot, Topology::THREE_BY_ONE);
 }
 
 #[test]
 fn guarantees_hold_when_a_single_zone_keyspace_is_altered() {
-    assert!(count_completed_alters(31..33, Mode::Async, Topology::ONE_BY_THREE) > 0);
+    expect_alters_survived(31, 1, Mode::Async, Topology::ONE_BY_THREE);
 }
 
 /// A node that catches up may receive a catalog that still lists its former disk. And a zone that has reported all

@@ -17,7 +17,7 @@ const SCENARIOS_MAX: u64 = 10_000;
 
 /// Runs seeds, starting with that of `options`, until one has the situation. All of them must pass.
 #[track_caller]
-pub(crate) fn expect_survived(options: RunOptions, has_occurred: impl Fn(&RunStats) -> bool) {
+pub(crate) fn expect_survived(options: RunOptions, has_occurred: impl FnMut(&RunStats) -> bool) {
     expect_survived_among(options, |_| true, has_occurred);
 }
 
@@ -26,7 +26,7 @@ pub(crate) fn expect_survived(options: RunOptions, has_occurred: impl Fn(&RunSta
 pub(crate) fn expect_survived_among(
     options: RunOptions,
     is_likely: impl Fn(&Scenario) -> bool,
-    has_occurred: impl Fn(&RunStats) -> bool,
+    mut has_occurred: impl FnMut(&RunStats) -> bool,
 ) {
     let has_situation = |options| {
         let report = run(options, TraceWriter::default());

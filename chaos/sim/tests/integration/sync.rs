@@ -15,7 +15,7 @@ use meridian_sim::run::{RunReport, run};
 use meridian_sim::scenario::{RunOptions, Topology};
 use meridian_sim::trace::TraceWriter;
 
-use crate::situations::{expect_mark_survived, expect_survived};
+use crate::situations::{expect_mark_survived, expect_survived, expect_survived_among};
 
 /// The default duration of the load, in simulated seconds.
 const SECONDS: u64 = 20;
@@ -59,13 +59,16 @@ fn guarantees_hold_across_zones_under_faults() {
 
 #[test]
 fn loss_of_all_disks_in_one_zone_loses_no_acknowledged_write() {
-    let has_zone_wipe = |report: &RunReport| report.stats.faults.contains_key(&FaultKind::WipeZone);
-    let reports: Vec<RunReport> = (421..433)
-        .map(|seed| run_and_check(seed, Topology::THREE_BY_ONE))
-        .filter(has_zone_wipe)
-        .take(2)
-        .collect();
-    assert_eq!(reports.len(), 2, "a zone is wiped in two of the seeds");
+    let mut wipes = 0;
+
+    expect_survived_among(
+        options(Topology::THREE_BY_ONE),
+        |scenario| scenario.faults.is_enabled(FaultKind::WipeZone),
+        |stats| {
+            wipes += u64::from(stats.faults.contains_key(&FaultKind::WipeZone));
+            wipes == 2
+        },
+    );
 }
 
 fn options(topology: Topology) -> RunOptions {
