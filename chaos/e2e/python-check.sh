@@ -28,5 +28,7 @@ hints=("$tools/bin/mypy" --config-file python/pyproject.toml --cache-dir "$work/
 "${hints[@]}" --check-untyped-defs "$work/manual.py"
 
 start_demo
+# The clients of the lock tests all stay in one zone.
+kv keyspace alter default --locks per-zone >/dev/null
 "$work/venv/bin/python" -W "${warnings:-error}" -m unittest discover --start-directory python/tests
 echo "python: the package does what its tests, docs/guides/python.md and docs/guides/analytics.md say"

@@ -117,8 +117,10 @@ reasons! {
     OVERLOADED,
     /// The user or certificate lacks a permission that the request requires.
     PERMISSION_DENIED,
-    /// The keyspace is `async`, and does not allow pops from lists in this zone.
+    /// The keyspace is `async`, and does not allow pops in this zone.
     POP_NOT_ALLOWED,
+    /// The keyspace is `async` with several zones, each of which would grant the lease.
+    LEASE_NOT_ALLOWED,
     /// The node's storage engine failed a write, or a log entry could not be applied. The node
     /// stops.
     POISONED,

@@ -347,7 +347,7 @@ class Keyspace:
         return Follow(_native.Feed.follow(self._native, arguments.data(prefix, "a prefix")))
 
     def lock(self, name: Data, *, ttl: Time = 10, wait: Time = 30) -> Lock:
-        """A lock that one process of the zone holds at a time: `with keyspace.lock("cron"): …`
+        """A lock in a `sync` keyspace, which one process holds at a time: `with keyspace.lock("cron"): …`
 
         ttl: how long it stands when its holder is gone.
         wait: how long to wait while another holds it; 0: not at all.

@@ -42,6 +42,7 @@ class KeyspaceOptions(TypedDict, total=False):
     hash_tags: bool
     max_size: Optional[int]
     leaders: Optional[Literal["auto", "gathered", "spread"]]
+    locks: Optional[Literal["reject", "per-zone"]]
     history: Optional[Time]
     strict_zones: Optional[bool]
 
@@ -113,6 +114,7 @@ def _named_settings(options: KeyspaceOptions) -> Dict[str, str]:
     values = {
         "max-size": options.get("max_size"),
         "leaders": options.get("leaders"),
+        "locks": options.get("locks"),
         "history": _millis(options.get("history"), "history"),
         "strict-zones": None if is_strict is None else "on" if is_strict else "off",
     }

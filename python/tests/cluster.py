@@ -30,9 +30,9 @@ def shell(*lines: str) -> None:
     subprocess.run(["kv", "shell"], check=True, input=text.encode(), capture_output=True)
 
 
-def ensure_keyspace(name: str) -> None:
+def ensure_keyspace(name: str, *options: str) -> None:
     """Makes a keyspace unless it is there."""
-    subprocess.run(["kv", "keyspace", "create", name], check=False, capture_output=True)
+    subprocess.run(["kv", "keyspace", "create", name, *options], check=False, capture_output=True)
 
 
 def address_of_nobody(test: unittest.TestCase) -> str:

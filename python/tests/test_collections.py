@@ -2,7 +2,7 @@
 
 import threading
 
-from cluster import ClusterTest
+from cluster import ClusterTest, ensure_keyspace
 
 import meridian
 from meridian.collections import lists, sets, sorted_sets
@@ -18,7 +18,7 @@ class Collections(ClusterTest):
         entry = self.kv.get(key)
         self.assertEqual(entry.text, '["a","b"]')
         self.assertIsNotNone(entry.ttl)
-        self.assertEqual(sorted(self.kv.run(key, sets.pop_random(5))), [b"a", b"b"])
+        self.assertEqual(self.kv.run(key, sets.remove("a", "b")), 2)
         self.assertFalse(self.kv.get(key))
 
     def test_a_sorted_set_is_ordered_by_score(self) -> None:
@@ -28,17 +28,20 @@ class Collections(ClusterTest):
         self.assertEqual(self.kv.run(key, sorted_sets.by_rank(0, 1, reverse=True)), [(b"b", 3.5), (b"a", 3)])
         self.assertEqual(self.kv.run(key, sorted_sets.by_score(2.5, limit=1)), [(b"a", 3)])
         self.assertEqual([self.kv.run(key, sorted_sets.rank(member)) for member in "cbx"], [0, 2, None])
-        self.assertEqual(self.kv.run(key, sorted_sets.pop_min(wait=5)), [(b"c", 2)])
-        self.assertEqual(self.kv.run(key, sorted_sets.remove_by_score(None, 3)), 1)
+        self.assertEqual(self.kv.run(key, sorted_sets.remove_by_score(None, 3)), 2)
         self.assertEqual(self.kv.run(key, sorted_sets.count()), 1)
 
     def test_a_waiting_pop_receives_a_later_member(self) -> None:
-        key, popped = self.key(), []
-        waiter = threading.Thread(target=lambda: popped.extend(self.kv.run(key, sorted_sets.pop_max(wait=30))))
+        ensure_keyspace("queues", "--mode", "sync")
+        key, popped, queues = self.key(), [], self.connect(keyspace="queues")
+        waiter = threading.Thread(target=lambda: popped.extend(queues.run(key, sorted_sets.pop_max(wait=30))))
         waiter.start()
-        self.kv.run(key, sorted_sets.add({"job": 1}))
+        queues.run(key, sorted_sets.add({"job": 2, "other": 1}))
         waiter.join()
-        self.assertEqual(popped, [(b"job", 1)])
+        self.assertEqual(popped, [(b"job", 2)])
+        self.assertEqual(queues.run(key, sorted_sets.pop_min()), [(b"other", 1)])
+        queues.run(key, sets.add("a", "b"))
+        self.assertEqual(sorted(queues.run(key, sets.pop_random(5))), [b"a", b"b"])
 
     def test_a_large_list_is_scanned_in_order(self) -> None:
         key, elements = self.key(), [str(number).encode() for number in range(1500)]
@@ -59,6 +62,7 @@ class Collections(ClusterTest):
             (sorted_sets.add({"a": float("nan")}), "INVALID_ARGUMENT"),
             (lists.replace(5, "b"), "OUT_OF_RANGE"),
             (lists.pop_front(), "POP_NOT_ALLOWED"),
+            (sorted_sets.pop_min(), "POP_NOT_ALLOWED"),
         ]:
             with self.assertRaises(meridian.MeridianError) as rejected:
                 self.kv.run(key, operation)

@@ -44,8 +44,8 @@ def targets_for(topology: Topology) -> list[Target]:
         return ("--mode", "snapshot", "--home", zones[home], "--interval", "1s")
 
     targets = [
-        Target("async", "sessions", ("--mode", "async", "--pops", f"zone:{zones[0]}")),
-        Target("tags", "carts", ("--mode", "async", "--pops", f"zone:{zones[0]}", "--hash-tags")),
+        Target("async", "sessions", ("--mode", "async", "--pops", f"zone:{zones[0]}", "--locks", "per-zone")),
+        Target("tags", "carts", ("--mode", "async", "--pops", f"zone:{zones[0]}", "--locks", "per-zone", "--hash-tags")),
         Target("home", "products", snapshot(0)),
     ]
     if len(zones) >= 3 or topology.witness:

@@ -18,6 +18,10 @@ pub(crate) struct SettingArgs {
     /// last 16 MiB of each shard
     #[arg(long, value_name = "DURATION", value_parser = super::usage::history)]
     pub(crate) history: Option<Duration>,
+    /// Whether an async keyspace with several zones rejects leases and locks, or grants each of them once in every zone [default for a
+    /// new keyspace: reject]
+    #[arg(long, value_name = "POLICY", value_parser = ["reject", "per-zone"])]
+    pub(crate) locks: Option<String>,
 }
 
 impl SettingArgs {
@@ -26,6 +30,7 @@ impl SettingArgs {
         let settings = [
             ("max-size", self.max_size.map(|bytes| bytes.to_string())),
             ("leaders", self.leaders.clone()),
+            ("locks", self.locks.clone()),
             (
                 "history",
                 self.history

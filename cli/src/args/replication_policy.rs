@@ -104,7 +104,7 @@ pub(crate) struct PolicyArgs {
     /// return stale values for 450 ms after it resumes [default: off]
     #[arg(long, value_parser = ["off", "leader", "all"])]
     pub(crate) read_leases: Option<String>,
-    /// For async: where lists may be popped. Two zones can pop the same element, so `anywhere` accepts duplicates [default: reject]
+    /// For async: where lists, sets and sorted sets may be popped. Two zones can pop the same element, so `anywhere` accepts duplicates [default: reject]
     #[arg(long, value_name = "reject|anywhere|zone:NAME")]
     pub(crate) pops: Option<String>,
 }

@@ -103,6 +103,7 @@ async fn zone_that_lost_its_disk_applies_no_retry_twice_and_grants_no_held_lock(
     };
     let added = eventually(async || add(&cluster, &op_id).await);
     assert_eq!(added.await.unwrap().number, Some(1));
+    crate::keyspace_options::allow_locks(&cluster, "default").await;
     let locked = eventually(async || lock(&cluster, 1).await);
     locked.await.unwrap();
     cluster.expect(&[0, 1, 2], "count", &["1"]).await;

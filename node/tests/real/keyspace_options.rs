@@ -129,3 +129,15 @@ async fn strict_keyspace_gets_another_zone_only_with_consent() {
         .await
         .unwrap();
 }
+
+/// Lets each zone of the `async` keyspace `name` grant leases.
+pub(crate) async fn allow_locks(cluster: &Cluster, name: &str) {
+    let admin = admin(cluster).await;
+    let per_zone = KeyspaceOptions {
+        settings: named(&[("locks", "per-zone")]),
+        ..KeyspaceOptions::default()
+    };
+    let altered =
+        crate::cluster::eventually(async || admin.alter_keyspace(name, per_zone.clone()).await);
+    altered.await.unwrap();
+}

@@ -83,6 +83,7 @@ async fn client_uses_the_zones_of_each_keyspace_and_fails_over_between_them() {
     everywhere.put("key", "2").await.unwrap();
     assert_eq!(cluster.get(0, "key").await.unwrap(), ["2"]);
 
+    crate::keyspace_options::allow_locks(&cluster, "eu").await;
     let held = client
         .lease_acquire("job/1", &LeaseOptions::default())
         .await

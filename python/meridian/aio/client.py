@@ -313,7 +313,7 @@ class Keyspace:
         return Follow(_native.Feed.follow(self._native, arguments.data(prefix, "a prefix")))
 
     def lock(self, name: Data, *, ttl: Time = 10, wait: Time = 30) -> Lock:
-        """A lock that one process of the zone holds at a time: `async with keyspace.lock("cron"): …`"""
+        """A lock in a `sync` keyspace, which one process holds at a time: `async with keyspace.lock("cron"): …`"""
         times = arguments.millis(ttl, "a ttl"), arguments.millis(wait, "a wait", least=0)
         return Lock(self._native, arguments.data(name, "a name"), *times)
 

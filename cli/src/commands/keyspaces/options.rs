@@ -20,6 +20,10 @@ pub(super) fn format_options(keyspace: &wire::Keyspace) -> String {
         ("home", policy.home),
         ("read-leases", policy.read_leases),
         ("pops", policy.pops),
+        (
+            "locks",
+            keyspace.settings.get("locks").cloned().unwrap_or_default(),
+        ),
         ("interval", duration(policy.interval_ms)),
         ("max-lag", duration(policy.max_lag_ms)),
         ("on-breach", policy.on_breach),

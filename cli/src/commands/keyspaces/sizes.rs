@@ -125,6 +125,11 @@ fn to_json(keyspace: &wire::Keyspace, size: Option<&wire::KeyspaceSize>) -> Valu
             fields.insert("leaders".to_owned(), leaders);
         }
         fields.insert("strict_zones".to_owned(), keyspace.strict_zones.into());
+        let locks = keyspace
+            .settings
+            .get("locks")
+            .map_or("reject", String::as_str);
+        fields.insert("locks".to_owned(), locks.into());
         let history = json!({"length_ms": size.history_ms, "since_ms": size.history_since_ms});
         fields.insert("history".to_owned(), history);
         let size = json!({

@@ -140,6 +140,9 @@ impl FeatureLevel {
     /// unasked.
     pub const KEYSPACE_SETTINGS: Self = Self::DISK_FAULTS;
 
+    /// Concurrent writes are merged, visible as a conflict, or rejected: values can be marked as derived, fields keep and
+    /// index their lost values, a delete removes all versions, and `async` keyspaces have a lock policy.
+    pub const SAFE_DEFAULTS: Self = Self::DISK_FAULTS;
     /// The newest level that this release supports.
     pub const NEWEST: Self = Self::DISK_FAULTS;
 

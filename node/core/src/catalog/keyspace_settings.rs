@@ -14,10 +14,11 @@ use serde::{Deserialize, Serialize};
 use super::conflict_policy::ConflictPolicy;
 use super::feature_level::FeatureLevel;
 use super::leader_layout::LeaderLayout;
+use super::lock_policy::LockPolicy;
 use super::pop_policy::PopPolicy;
 use super::setting_values::{SettingError, SettingValue, ZoneNames};
 use super::wan_settings::ReadLeases;
-use super::{Catalog, Keyspace, Mode};
+use super::{Catalog, Keyspace};
 use crate::ids::KeyspaceId;
 
 /// Defines [`KeyspaceSettings`] and [`Setting`]. A row gives the setting's name, the lowest feature level at which a
@@ -92,7 +93,7 @@ settings_table! {
     /// Which replicas may serve linearizable reads without a round trip, in `sync` mode. It depends on the clocks of
     /// the cluster.
     ReadLeases(read_leases: ReadLeases) = "read-leases", FLOOR, is_restored: false;
-    /// Where lists may be popped, in `async` mode. The original of a restored keyspace may hand out the same elements.
+    /// Where collections may be popped, in `async` mode. The original of a restored keyspace may hand out the same elements.
     Pops(pops: PopPolicy) = "pops", FLOOR, is_restored: false;
     /// The time for which shards keep their changes for watchers, in addition to `watch_bytes`.
     History(history_ms: u64) = "history", FLOOR, is_restored: true;
@@ -102,6 +103,8 @@ settings_table! {
     MaxSize(max_bytes: u64) = "max-size", KEYSPACE_SETTINGS, is_restored: true;
     /// The layout of the leaders, if it does not depend on the load.
     Leaders(leaders: Option<LeaderLayout>) = "leaders", KEYSPACE_SETTINGS, is_restored: true;
+    /// Whether leases are granted, in `async` mode.
+    Locks(locks: LockPolicy) = "locks", SAFE_DEFAULTS, is_restored: true;
 }
 
 impl FromIterator<Setting> for KeyspaceSettings {
@@ -252,10 +255,9 @@ impl Catalog {
         self.settings(keyspace).pops.unwrap_or_default()
     }
 
-    /// Returns whether clients in `zone` may pop from the keyspace's lists.
+    /// Returns whether clients in `zone` may pop from the keyspace's collections.
     pub fn allows_pops(&self, keyspace: &Keyspace, zone: ZoneId) -> bool {
-        let has_one_log = keyspace.policy.mode != Mode::Async || keyspace.policy.zones.len() == 1;
-        has_one_log
+        !keyspace.policy.has_concurrent_zones()
             || [PopPolicy::Anywhere, PopPolicy::Zone(zone)].contains(&self.pop_policy(keyspace))
     }
 
@@ -307,7 +309,7 @@ mod tests {
     fn every_setting_is_parsed_from_its_own_text() {
         let zones = ZoneNames::from([(ZoneId(2), "eu".to_owned())]);
         let texts = [
-            "newest:5", "leader", "zone:eu", "86400000", "on", "1024", "spread",
+            "newest:5", "leader", "zone:eu", "86400000", "on", "1024", "spread", "per-zone",
         ];
         assert_eq!(texts.len(), Setting::ALL.len());
 

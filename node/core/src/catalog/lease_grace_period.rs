@@ -15,6 +15,8 @@ use std::collections::BTreeSet;
 use meridian_causal::ZoneId;
 use serde::{Deserialize, Serialize};
 
+use super::keyspace_settings::KeyspaceSettings;
+use super::lock_policy::LockPolicy;
 use super::shard_split::have_common_keys;
 use super::{Catalog, Keyspace, Mode};
 use crate::catalog::feature_level::FeatureLevel;
@@ -126,5 +128,33 @@ impl Catalog {
                 .in_grace
                 .retain(|group| groups.contains(group));
         }
+    }
+}
+
+impl Catalog {
+    /// Returns whether clients may acquire leases in a keyspace. The policy cannot be stored before the upgrade
+    /// is finished, so it applies only from then on.
+    pub fn allows_leases(&self, keyspace: &Keyspace) -> bool {
+        !keyspace.policy.has_concurrent_zones()
+            || self.settings(keyspace).locks == Some(LockPolicy::PerZone)
+            || self.level < FeatureLevel::SAFE_DEFAULTS
+    }
+
+    /// Raises the feature level. A keyspace that may have granted leases in each zone continues to.
+    pub(crate) fn raise_level(&mut self, level: FeatureLevel) {
+        if self.level < FeatureLevel::SAFE_DEFAULTS && level >= FeatureLevel::SAFE_DEFAULTS {
+            let leased = self.open_keyspaces().filter(|keyspace| {
+                keyspace.policy.has_concurrent_zones() && !self.was_never_leased(keyspace.id)
+            });
+            let per_zone = KeyspaceSettings {
+                locks: Some(LockPolicy::PerZone),
+                ..KeyspaceSettings::default()
+            };
+            for lineage in leased.map(|keyspace| keyspace.lineage).collect::<Vec<_>>() {
+                self.change_settings(lineage, per_zone);
+            }
+        }
+
+        self.level = self.level.max(level);
     }
 }

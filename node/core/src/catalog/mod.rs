@@ -14,6 +14,7 @@ mod leader_gathering;
 pub mod leader_layout;
 pub mod lease_grace_period;
 pub mod lease_transfer;
+pub mod lock_policy;
 pub mod losses;
 pub mod membership;
 pub mod mirror_placement;

@@ -1,9 +1,9 @@
-//! The zones in which an `async` keyspace allows pops from lists.
+//! The zones in which an `async` keyspace allows pops.
 
 use meridian_causal::ZoneId;
 use serde::{Deserialize, Serialize};
 
-/// Specifies where an `async` keyspace with several zones allows pops from lists. Each zone decides a pop
+/// Specifies where an `async` keyspace with several zones allows pops. Each zone decides a pop
 /// on its own, so two zones can pop the same element.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PopPolicy {

@@ -149,6 +149,11 @@ pub struct Policy {
 }
 
 impl Policy {
+    /// Returns whether several zones accept writes without seeing each other's.
+    pub fn has_concurrent_zones(&self) -> bool {
+        self.mode == Mode::Async && self.zones.len() > 1
+    }
+
     /// Fills in the defaults for unspecified options and rejects an invalid policy. `local_zone` is
     /// the zone of the node that received the request.
     pub(crate) fn resolve(mut self, catalog: &Catalog, local_zone: ZoneId) -> Result<Self, Error> {

@@ -6,6 +6,7 @@ use meridian_causal::ZoneId;
 
 use super::conflict_policy::ConflictPolicy;
 use super::leader_layout::LeaderLayout;
+use super::lock_policy::LockPolicy;
 use super::pop_policy::PopPolicy;
 
 /// The default time for which a last-writer-wins keyspace keeps the siblings that lost to a newer
@@ -86,6 +87,20 @@ impl SettingValue for Option<LeaderLayout> {
             Some(LeaderLayout::Spread) => "spread",
         };
         name.to_owned()
+    }
+}
+
+impl SettingValue for LockPolicy {
+    fn parse(text: &str, _zones: &ZoneNames) -> Result<Self, SettingError> {
+        choose(&[Self::Reject, Self::PerZone], text, "reject or per-zone")
+    }
+
+    fn print(self, _zones: &ZoneNames) -> String {
+        match self {
+            Self::Reject => "reject",
+            Self::PerZone => "per-zone",
+        }
+        .to_owned()
     }
 }
 

@@ -48,7 +48,7 @@ pub(super) fn apply(catalog: &mut Catalog, op: ControlOp) -> Result<Response, Er
         }
         ControlOp::RaiseFeatureLevel { level } => {
             keyspace_alter::restart_rounds_for_handover(catalog, level);
-            catalog.level = catalog.level.max(level);
+            catalog.raise_level(level);
         }
         ControlOp::Nodes(request) => return nodes::apply_request(catalog, *request),
         ControlOp::MoveGroup {

@@ -153,6 +153,21 @@ mod tests {
     }
 
     #[test]
+    fn upgrade_allows_locks_per_zone_only_where_leases_were_used() {
+        let mut catalog = catalog();
+        catalog.level = FeatureLevel::FLOOR;
+        let unused = create(&mut catalog, "unused");
+        let allowed = |catalog: &Catalog| {
+            [KeyspaceId::DEFAULT, unused].map(|id| catalog.allows_leases(&catalog.keyspaces[&id]))
+        };
+        assert_eq!(allowed(&catalog), [true, true]);
+
+        let level = FeatureLevel::NEWEST;
+        apply(&mut catalog, ControlOp::RaiseFeatureLevel { level }).unwrap();
+        assert_eq!(allowed(&catalog), [true, false]);
+    }
+
+    #[test]
     fn second_disk_loss_restarts_the_grace_period() {
         let mut catalog = catalog();
         admit(&mut catalog, 1, true);

@@ -114,7 +114,7 @@ impl ApiError {
             .with_effect(effect)
     }
 
-    /// Creates the error for a pop from a list in a zone, `here`, other than the keyspace's popping zone.
+    /// Creates the error for a pop in a zone, `here`, other than the keyspace's popping zone.
     pub(crate) fn pop_not_allowed(
         keyspace: &str,
         popping_zone: Option<String>,
@@ -122,17 +122,26 @@ impl ApiError {
     ) -> Self {
         let message = match &popping_zone {
             Some(zone) => format!(
-                "keyspace {keyspace} allows pops from lists only in zone {zone}; connect to a node there"
+                "keyspace {keyspace} allows pops only in zone {zone}; connect to a node there"
             ),
             None => format!(
-                "keyspace {keyspace} is async, so two zones could pop the same element. Use a sync keyspace, allow pops in one zone \
-                 (kv keyspace alter {keyspace} --pops zone:{here}), or accept duplicates (--pops anywhere)"
+                "keyspace {keyspace} is async, so two zones could pop the same element. Use a sync keyspace (kv keyspace create NAME \
+                 --mode sync), allow pops in one zone (kv keyspace alter {keyspace} --pops zone:{here}), or accept duplicates (--pops anywhere)"
             ),
         };
         let error = Self::new("POP_NOT_ALLOWED", Code::FailedPrecondition, message);
         popping_zone
             .into_iter()
             .fold(error, |error, zone| error.with("zone", zone))
+    }
+
+    /// Creates the error for a lease that several zones could grant at once.
+    pub(crate) fn lease_not_allowed(keyspace: &str) -> Self {
+        let message = format!(
+            "keyspace {keyspace} is async, so two zones could hold the same lock. Keep locks in a sync keyspace (kv keyspace create \
+             locks --mode sync), or accept one holder in each zone (kv keyspace alter {keyspace} --locks per-zone)"
+        );
+        Self::new("LEASE_NOT_ALLOWED", Code::FailedPrecondition, message)
     }
 
     /// Creates the error for an opaque token from a client, such as a causal context, that this

@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use meridian_core::api::request::{Request, ShardRequest};
 use meridian_core::api::write::{SumBounds, WriteIntent};
-use meridian_core::catalog::Mode;
 use meridian_proto::kv::v1 as kv;
 use meridian_proto::kv::v1::bounded_write::Write;
 
@@ -35,8 +34,7 @@ impl RequestScope<'_> {
         &self,
         bounded: kv::BoundedWrite,
     ) -> Result<(Write, WriteIntent), ApiError> {
-        let policy = &self.keyspace.policy;
-        if policy.mode == Mode::Async && policy.zones.len() > 1 {
+        if self.keyspace.policy.has_concurrent_zones() {
             return Err(invalid(
                 "two zones of an async keyspace could both pass a bound; use a sync or snapshot keyspace, or give each zone \
                  its share in a keyspace with only that zone",

@@ -22,6 +22,10 @@ impl RequestScope<'_> {
         check_name(&request.name)?;
         let authorized = self.authorize_lease(Permission::Write, &request.name)?;
         check_ttl(request.ttl_ms)?;
+        if !self.catalog.allows_leases(self.keyspace) {
+            return Err(ApiError::lease_not_allowed(&self.keyspace.name));
+        }
+
         let op_id = self.resolve_op_id(request.op_id, new_id)?;
         let shard = self.shard_of(&request.name);
         let acquire = LeaseAcquire {

@@ -34,7 +34,10 @@ impl RequestScope<'_> {
             .collect::<Result<_, _>>()?;
         check_ops(&ops).map_err(ApiError::from_core)?;
         let pops = |op: &MemberOp| {
-            op.kind == CollectionKind::List && matches!(op.action, MemberAction::Pop(..))
+            matches!(
+                op.action.unwrapped(),
+                MemberAction::Pop(..) | MemberAction::PopRandom { .. }
+            )
         };
         if ops.iter().any(pops) && !self.catalog.allows_pops(self.keyspace, self.zone) {
             let zone = match self.catalog.pop_policy(self.keyspace) {

@@ -64,6 +64,7 @@ fn check_other_enums(file: &mut SampleFile) {
         catalog::MirrorMoveStep,
         catalog::WriteRecoveryStatus,
         catalog::lease_transfer::LeaseTransfer,
+        catalog::lock_policy::LockPolicy,
         catalog::pop_policy::PopPolicy,
         catalog::replication_policy::AckRequirement,
         catalog::replication_policy::DefaultReadLevel,
