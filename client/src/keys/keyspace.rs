@@ -143,8 +143,7 @@ impl Keyspace {
         self.client.put(key, value, options).await
     }
 
-    /// Deletes a key. If the key is in conflict, only the newest sibling written in this zone is
-    /// deleted, as with [`Keyspace::put`].
+    /// Deletes a key, with all versions that the zone has.
     pub async fn delete(&self, key: impl AsRef<[u8]>) -> Result<Written, Error> {
         self.client
             .delete(copy_bytes(key), &WriteOptions::default())

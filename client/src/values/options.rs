@@ -125,8 +125,8 @@ impl WriteLevel {
 /// A write whose condition is not met fails with `VERSION_MISMATCH`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Intent {
-    /// Replaces the current version. If the key is in conflict, replaces only the newest sibling
-    /// written in the same zone.
+    /// Replaces the current version. If the key is in conflict, a put replaces only the newest sibling
+    /// written in the same zone, and a delete replaces all.
     #[default]
     Blind,
     /// Replaces exactly the versions that an earlier read returned, as identified by that read's

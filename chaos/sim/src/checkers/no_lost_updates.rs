@@ -2,7 +2,7 @@
 //!
 //! The check has two parts:
 //!
-//! * A write without a causal context replaces at most one version if any of the replaced versions
+//! * A put without a causal context replaces at most one version if any of the replaced versions
 //!   is live. Otherwise it would resolve a conflict that no client has read.
 //! * If a read's context covers a version that the read did not return, the context must also cover
 //!   a write that replaced that version. Otherwise the version was lost in a merge.
@@ -11,6 +11,7 @@
 
 use std::collections::BTreeSet;
 
+use meridian_causal::Content;
 use meridian_core::api::write::WriteIntent;
 
 use super::final_state::FinalClusterState;
@@ -27,6 +28,7 @@ pub(super) fn check(key: &KeyHistory<'_>, state: &FinalClusterState) -> CheckerR
 
 fn check_blind(key: &KeyHistory<'_>, write: &KeyWrite<'_>) -> CheckerResult {
     let max_versions = match write.intent {
+        WriteIntent::Blind if *write.content == Content::Tombstone => return Ok(()),
         WriteIntent::Blind | WriteIntent::IfValue(_) | WriteIntent::IfWithin(_) => 1,
         WriteIntent::IfAbsent => 0,
         WriteIntent::Context(_) | WriteIntent::Overwrite | WriteIntent::IfContext(_) => {

@@ -22,7 +22,7 @@ pub struct ProposalWaiter {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum WriteIntent {
     /// Writes without a causal context. It replaces the key's version if there is exactly one, and
-    /// otherwise only the newest sibling written in this zone, if any (protocol rule 2).
+    /// otherwise only the newest sibling written in this zone, if any. A delete replaces all versions (protocol rule 2).
     Blind,
     /// Replaces exactly the versions that the context covers.
     Context(CausalContext),

@@ -154,7 +154,9 @@ impl Applier<'_, '_, '_> {
             return Err(WriteRejection::Mismatch { found });
         }
         let is_blind = *intent == WriteIntent::Blind;
-        let replaced = if is_blind && (content.is_update() || self.meta.conflict_policy.is_lww()) {
+        let replaced = if self.deletes_every_version(intent, content) {
+            set.read_context()
+        } else if is_blind && (content.is_update() || self.meta.conflict_policy.is_lww()) {
             visible.read_context()
         } else {
             self.implied_context(intent, &visible)
@@ -165,6 +167,14 @@ impl Applier<'_, '_, '_> {
         let resolved = set.resolve_write(content, &replaced, self.peek_dot());
         resolved.map_err(WriteRejection::InvalidUpdate)?;
         Ok(replaced)
+    }
+
+    /// Returns whether a write is a delete without a context. Its caller wants the key gone, so it spares neither
+    /// unread siblings nor LWW losers.
+    fn deletes_every_version(&self, intent: &WriteIntent, content: &Content) -> bool {
+        *content == Content::Tombstone
+            && !matches!(intent, WriteIntent::Context(_) | WriteIntent::IfContext(_))
+            && self.meta.feature_level >= FeatureLevel::SAFE_DEFAULTS
     }
 
     /// Builds the effect of a write to a key whose siblings are `set`.

@@ -6,6 +6,7 @@
 mod anti_entropy_join;
 mod backups;
 mod change_sequence;
+mod concurrent_zones;
 mod convergence;
 mod corruption;
 mod counter_ttl;

@@ -1,0 +1,78 @@
+//! Tests that concurrent operations of two zones are merged, or visible as a conflict.
+
+use super::*;
+use crate::catalog::conflict_policy::ConflictPolicy;
+use crate::catalog::feature_level::FeatureLevel;
+
+const LWW: ConflictPolicy = ConflictPolicy::Newest { keep_ms: 60_000 };
+
+pub(super) fn zones_at(level: FeatureLevel, policy: ConflictPolicy) -> [TestZone; 2] {
+    [1, 2].map(|zone| {
+        let mut zone = TestZone::new(zone);
+        zone.apply(vec![
+            Op::RaiseLevel { level },
+            Op::SetConflictPolicy(policy),
+        ]);
+        zone
+    })
+}
+
+pub(super) fn zones() -> [TestZone; 2] {
+    zones_at(FeatureLevel::NEWEST, ConflictPolicy::Siblings)
+}
+
+/// Returns the versions of `k` on which the zones agree after replication. A delete is `-`.
+fn settled(zones: &mut [TestZone; 2]) -> Vec<String> {
+    replicate(zones);
+    let [first, second] = zones.each_ref().map(|zone| {
+        zone.check();
+        zone.sibling_set("k")
+    });
+    assert_eq!(first.siblings(), second.siblings());
+
+    let versions = first.versions().into_iter();
+    let texts = versions.map(|version| version.value().unwrap_or("-".into()));
+    texts
+        .map(|text| String::from_utf8(text.to_vec()).unwrap())
+        .collect()
+}
+
+#[test]
+fn delete_without_a_context_removes_siblings_and_losers() {
+    for policy in [ConflictPolicy::Siblings, LWW] {
+        for intent in [WriteIntent::Blind, WriteIntent::Overwrite] {
+            let mut zones = zones_at(FeatureLevel::NEWEST, policy);
+            zones[0].put("k", "a");
+            zones[1].put("k", "b");
+            assert_eq!(settled(&mut zones), ["a", "b"]);
+
+            zones[0].write_ok("k", Content::Tombstone, intent);
+            assert_eq!(settled(&mut zones), ["-"]);
+        }
+    }
+}
+
+#[test]
+fn delete_spares_what_its_context_or_its_zone_has_not_seen() {
+    let mut zones = zones();
+    let (_, own) = zones[0].put("k", "a");
+    zones[1].put("k", "b");
+    replicate(&mut zones);
+    zones[0].write_ok("k", Content::Tombstone, WriteIntent::Context(own));
+    assert_eq!(settled(&mut zones), ["-", "b"]);
+
+    zones[0].delete("k");
+    zones[1].put("k", "c");
+    assert_eq!(settled(&mut zones), ["-", "c"]);
+}
+
+#[test]
+fn log_of_the_previous_release_replays_its_deletes_unchanged() {
+    let mut zones = zones_at(FeatureLevel::FLOOR, ConflictPolicy::Siblings);
+    zones[0].put("k", "a");
+    zones[1].put("k", "b");
+    replicate(&mut zones);
+
+    zones[0].delete("k");
+    assert_eq!(settled(&mut zones), ["-", "b"]);
+}
