@@ -35,6 +35,7 @@ impl Client {
         let (key, value) = (copy_bytes(key), copy_bytes(value));
         let client = self.waiting_for_rate_limit();
         let (deadline, mut attempt) = (Instant::now() + self.timeout(), options.clone());
+        let is_blind = matches!(options.intent, Intent::Blind | Intent::Overwrite);
         let mut round = 0;
         loop {
             round += 1;
@@ -65,7 +66,7 @@ impl Client {
             };
             let wait = backoff(round, rand::random());
             match client
-                .put_with_expiry_of(&read, value.clone(), &attempt, None)
+                .put_with_expiry_of(&read, value.clone(), is_blind, &attempt, None)
                 .await
             {
                 Err(error)

@@ -166,16 +166,36 @@ impl Client {
             .await
     }
 
-    /// Stores a value that expires when the values in `read` do.
+    /// Like [`Client::put`], for a value that only merges the siblings that it replaces. If two zones do that
+    /// concurrently, equal results are one version, whereas those of other writes with a context are a conflict.
+    pub async fn resolve(
+        &self,
+        key: impl Into<Bytes>,
+        value: impl Into<Bytes>,
+        options: &WriteOptions,
+    ) -> Result<Written, Error> {
+        let (key, tokens) = (key.into(), self.request_tokens(&options.session));
+        let put = wire::Put {
+            merges_if_equal: true,
+            ..build_put(key.clone(), value.into(), options, &tokens)
+        };
+        self.execute_write(key, Operation::Put(put), tokens, None)
+            .await
+    }
+
+    /// Stores a value that expires when the values in `read` do. `merges_if_equal` means that the value does
+    /// not depend on them.
     pub(crate) async fn put_with_expiry_of(
         &self,
         read: &Entry,
         value: Bytes,
+        merges_if_equal: bool,
         options: &WriteOptions,
         scope: Option<RoutingScope>,
     ) -> Result<Written, Error> {
         let tokens = self.request_tokens(&options.session);
         let mut put = build_put(read.key.clone(), value, options, &tokens);
+        put.merges_if_equal = merges_if_equal;
         if let Some(expiry) = read.last_expiry() {
             (put.ttl_ms, put.expires_at_ms) = (millis(expiry.left).max(1), expiry.at_ms);
         }
@@ -258,7 +278,7 @@ fn build_put(
         session: tokens.token.as_bytes().clone(),
         expected: intent.expected,
         lease: options.lease.as_ref().map(LeaseRef::to_wire),
-        expires_at_ms: 0,
+        ..wire::Put::default()
     }
 }
 

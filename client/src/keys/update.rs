@@ -168,7 +168,7 @@ impl Client {
         let value = match change {
             Change::Keep => return Ok(None),
             Change::PutKeepingTtl(value) => {
-                return Box::pin(self.put_with_expiry_of(read, value, &options, scope))
+                return Box::pin(self.put_with_expiry_of(read, value, false, &options, scope))
                     .await
                     .map(Some);
             }

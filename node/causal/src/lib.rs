@@ -20,7 +20,7 @@
 //!
 //! Start with `context`, `sibling_set` and `write_context`, in that order. Counters are in
 //! `counter` and `resolve_write`, last-writer-wins is in `lww`, and maps are in `subkey` and `map`.
-//! `ttl_change` changes the TTL of a plain value. `codec` and `context_token` can be read independently.
+//! `ttl_change` changes a TTL, and `derived` marks read-modify-writes. `codec` and `context_token` can be read independently.
 //!
 //! The sibling set follows Preguiça et al., "Dotted Version Vectors: Logical Clocks for Optimistic
 //! Replication" (2012), with the single dots of Almeida et al., "Scalable and Accurate Causality
@@ -32,6 +32,7 @@ mod collection;
 mod context;
 pub mod context_token;
 mod counter;
+mod derived;
 mod hlc;
 mod ids;
 mod key_digest;

@@ -23,7 +23,7 @@ pub enum UpdateError {
     /// The result of an increment overflows `i64`.
     #[error("the result of the increment does not fit in a signed 64-bit integer")]
     OutOfRange,
-    /// A TTL change found conflicting versions of the key, so it is unclear which value to keep.
+    /// A TTL change or an increment found conflicting versions of the key, so it is unclear which value to keep.
     #[error(
         "the key has several conflicting versions (siblings); resolve the conflict first: kv resolve KEY"
     )]
@@ -80,6 +80,15 @@ impl SiblingSet {
                 }
                 let value = Content::Value(value.ok_or(UpdateError::Absent)?.clone());
                 Ok(value.with_reset_record(reset_record_for(covered)))
+            }
+            Content::ValueWithReset(value, _) if requested.is_derived() => {
+                let content = Content::Value(value.clone());
+                let content = content.with_reset_record(reset_record_for(covered));
+                Ok(if self.is_resolution(value, replaced) {
+                    content
+                } else {
+                    content.into_derived()
+                })
             }
             Content::Value(_)
             | Content::Tombstone

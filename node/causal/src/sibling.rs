@@ -27,7 +27,7 @@ pub enum Content {
     /// A counter that has expired.
     CounterExpired(Box<CounterState>),
     /// A value that replaced a counter, with a record of the increments that it has seen and
-    /// therefore cancels.
+    /// therefore cancels. A [derived](Self::derived) value has such a record too.
     ValueWithReset(Bytes, Box<CounterState>),
     /// A tombstone that replaced a counter, with a record of the increments that it has seen and
     /// therefore cancels.
@@ -221,8 +221,8 @@ impl Content {
     }
 
     /// Returns whether a client may request a write with this content.
-    pub const fn is_client_writable(&self) -> bool {
-        self.is_update() || matches!(self, Self::Value(_) | Self::Tombstone)
+    pub fn is_client_writable(&self) -> bool {
+        self.is_update() || self.put_value().is_some() || *self == Self::Tombstone
     }
 
     /// Returns whether this content may appear in an effect. Unresolved update requests and

@@ -3,7 +3,8 @@
 //! An unconditional write that was retried in a second zone has two dots and one op id. The dots
 //! remain separate siblings in the stored state, but a read returns them as one version, and a
 //! context covers all of its dots. Writes with the same value and expiry time are grouped in the
-//! same way, for example when two zones have resolved a conflict identically.
+//! same way, for example when two zones have resolved a conflict identically. Two derived values
+//! are not, because each is the result of another read-modify-write.
 //!
 //! Counter siblings form one version together with the key's integer values and tombstones, because
 //! they are summed ([`crate::CounterState`]).
@@ -24,8 +25,8 @@ use crate::{
 pub enum SiblingDedup {
     /// Groups only siblings that are retries of the same operation.
     Operation,
-    /// Groups retries of the same operation, and writes with the same content and expiry time.
-    /// Reads normally use this rule.
+    /// Groups retries of the same operation, and writes with the same content and expiry time
+    /// unless both are derived. Reads normally use this rule.
     Content,
     /// Groups retries of the same operation, and writes with the same content regardless of expiry
     /// time. Reads use this rule under last-writer-wins, so that a value whose TTL is extended in
@@ -96,6 +97,12 @@ impl<'a> GroupedVersion<'a> {
         self.is_counter
     }
 
+    /// Returns whether the version is the result of a read-modify-write.
+    pub fn is_derived(&self) -> bool {
+        let mut siblings = self.siblings.iter();
+        !self.is_counter && siblings.any(|sibling| sibling.content.is_derived())
+    }
+
     /// Returns the newest sibling, ordered by timestamp and then by dot.
     pub fn newest(&self) -> Option<&'a Sibling> {
         self.siblings
@@ -153,7 +160,10 @@ impl SiblingDedup {
         let same_value = a.content.has_same_value(&b.content);
         match self {
             Self::Operation => false,
-            Self::Content => same_value && a.expires_at_ms == b.expires_at_ms,
+            Self::Content => {
+                let are_derived = a.content.is_derived() && b.content.is_derived();
+                same_value && a.expires_at_ms == b.expires_at_ms && !are_derived
+            }
             Self::Value => same_value,
         }
     }

@@ -64,6 +64,7 @@ async fn resolve(cluster: &Cluster, node: usize, value: &'static str) {
         value: value.into(),
         intent: i32::from(kv::Intent::Context),
         context: read.context,
+        merges_if_equal: true,
         ..kv::Put::default()
     };
     let request = kv::PutRequest {

@@ -151,7 +151,7 @@ async fn resolve(
             let input = json::merge_input(versions).to_string();
             let merged = run_merge_command(command, input.as_bytes(), *timeout).await?;
             options.ttl = longest_ttl(versions);
-            Ok(client.put(key, merged, &options).await?)
+            Ok(client.resolve(key, merged, &options).await?)
         }
         ResolveStrategy::Choose { dot } => {
             let index = find_sibling(versions.siblings.iter(), dot)?;
@@ -183,7 +183,7 @@ async fn resolve(
                 return written
                     .ok_or_else(|| Failure::other("the node did not acknowledge the write"));
             }
-            Ok(client.put(key, chosen.value.clone(), &options).await?)
+            Ok(client.resolve(key, chosen.value.clone(), &options).await?)
         }
     }
 }

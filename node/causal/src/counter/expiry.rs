@@ -261,7 +261,7 @@ impl SiblingSet {
                 let expires_at_ms = counter.lifetime.expiries.latest_ms().filter(|_| has_expiry);
                 (Content::Counter(counter), expires_at_ms)
             }
-            Content::ValueWithReset(value, mut record) => {
+            Content::ValueWithReset(value, mut record) if !record.resets.is_empty() => {
                 // `SetExpiry` keeps the integer and replaces its expiry, so the expiry times of
                 // live siblings are not recorded.
                 let keeps_value = *requested == Content::SetExpiry;
@@ -275,6 +275,7 @@ impl SiblingSet {
                 (Content::TombstoneWithReset(record), write.expires_at_ms)
             }
             other @ (Content::Value(_)
+            | Content::ValueWithReset(..)
             | Content::Tombstone
             | Content::CounterExpired(_)
             | Content::Add(_)

@@ -85,6 +85,8 @@ pub struct CounterState {
     /// The counter's start time and expiry times. In a value or tombstone that replaced counters,
     /// it has only the expiry times of those counters.
     pub(crate) lifetime: CounterLifetime,
+    /// Set only in the record of a value that was computed from the versions that it replaced.
+    pub(crate) is_derived: bool,
 }
 
 impl ActorTotal {
@@ -306,12 +308,12 @@ impl CounterState {
     }
 
     /// Returns whether this state only records cancelled increments, as in a value or tombstone
-    /// that replaced a counter. It then has at least one reset point, and no base value, writer
-    /// totals or start time.
+    /// that replaced a counter. It then has a reset point or the mark of a derived value, and no
+    /// base value, writer totals or start time.
     pub(crate) fn is_reset_record(&self) -> bool {
         let is_counter =
             self.base.is_some() || !self.totals.is_empty() || self.lifetime.started_ms > 0;
-        !is_counter && !self.resets.is_empty()
+        !is_counter && (self.is_derived || !self.resets.is_empty())
     }
 
     fn is_valid(&self) -> bool {
@@ -321,21 +323,22 @@ impl CounterState {
             .all(|entry| 0 < entry.first_seq && entry.first_seq <= entry.last_seq)
             && self.resets.values().all(|reset| reset.first_seq > 0)
             && self.lifetime.is_valid()
+            && (!self.is_derived || self.is_reset_record())
             && *self == self.clone().normalized()
     }
 
     /// Returns the approximate size in bytes.
     pub fn size_bytes(&self) -> usize {
+        if self.is_derived && self.resets.is_empty() {
+            return 0;
+        }
         32 + 32 * (self.totals.len() + self.resets.len() + self.lifetime.expiries.entries.len())
     }
 
     /// Appends the canonical encoding.
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
-        let flag = if self.lifetime.is_known() {
-            HAS_LIFETIME
-        } else {
-            0
-        };
+        let bit = |is_set: bool, bit: u8| if is_set { bit } else { 0 };
+        let flag = bit(self.lifetime.is_known(), HAS_LIFETIME) | bit(self.is_derived, DERIVED);
         match self.base {
             None => out.push(flag | NO_BASE),
             Some(base) => {
@@ -380,7 +383,8 @@ impl CounterState {
     pub(crate) fn read(reader: &mut CanonicalReader<'_>) -> Result<Self, DecodeError> {
         let kind = reader.byte()?;
         let mut state = Self {
-            base: read_base(kind & !HAS_LIFETIME, reader)?,
+            base: read_base(kind & !(HAS_LIFETIME | DERIVED), reader)?,
+            is_derived: kind & DERIVED != 0,
             ..Self::default()
         };
         for _ in 0..reader.item_count(ACTOR_TOTAL_BYTES_MIN)? {
@@ -423,6 +427,9 @@ const BASE: u8 = 2;
 /// Flag in the first byte of an encoded counter, which also indicates whether there is a base
 /// value. If it is set, the counter's start and expiry times are encoded at the end.
 const HAS_LIFETIME: u8 = 1 << 2;
+
+/// Flag in that byte for the record of a derived value. Requires feature level 14.
+const DERIVED: u8 = 1 << 3;
 
 /// Minimum encoded size of an `ActorTotal`: the writer id (zone and random nonce), two sequence
 /// numbers and two amounts.

@@ -56,7 +56,7 @@ impl SiblingSet {
     /// For the record that stores one map field, returns the newest live version, unless that
     /// version started before `cutoff_ms` and has therefore expired with the map.
     pub fn field_version(&self, cutoff_ms: u64) -> Option<GroupedVersion<'_>> {
-        let live = self.versions_by(SiblingDedup::Value).into_iter();
+        let live = self.versions_by(SiblingDedup::Content).into_iter();
         let lww_order = |version: &GroupedVersion<'_>| {
             version
                 .newest()
@@ -363,7 +363,7 @@ impl MapBuilder {
             }
             SubkeyKind::Field(name) if set.field_version(self.cutoff_ms).is_some() => {
                 let name = Bytes::copy_from_slice(name);
-                let versions = set.versions_by(SiblingDedup::Value);
+                let versions = set.versions_by(SiblingDedup::Content);
                 let live = versions
                     .iter()
                     .filter_map(|version| to_field(&name, version));

@@ -15,6 +15,8 @@ pub enum FieldChange {
     Delete,
     /// Adds this amount to the field's integer value.
     Add(i64),
+    /// Like `Put`, for a [derived](crate::Content::derived) value. Requires feature level 14.
+    PutDerived(Bytes),
 }
 
 /// An atomic update of several fields of one map.
@@ -31,7 +33,7 @@ impl FieldChange {
     /// Returns the value to store, if the change is a put.
     pub const fn value(&self) -> Option<&Bytes> {
         match self {
-            Self::Put(value) | Self::PutIfAbsent(value) => Some(value),
+            Self::Put(value) | Self::PutIfAbsent(value) | Self::PutDerived(value) => Some(value),
             Self::Delete | Self::Add(_) => None,
         }
     }

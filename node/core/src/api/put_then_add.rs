@@ -52,7 +52,7 @@ fn adds_to(add: &TransactionAction, put: &TransactionAction) -> bool {
     };
     put.key() == add.key()
         && match (put_content, add_content) {
-            (Content::Value(value), Content::Add(delta)) => fits(Some(value), *delta),
+            (_, Content::Add(delta)) => fits(put_content.put_value(), *delta),
             (Content::Fields(puts), Content::Fields(adds)) => {
                 let puts = puts.fields.iter();
                 let values: BTreeMap<_, _> = puts.map(|(name, put)| (name, put.value())).collect();

@@ -149,7 +149,7 @@ fn never_grows(action: &TransactionAction) -> bool {
     else {
         return true;
     };
-    let is_shorter_swap = matches!((content, intent), (Content::Value(new), WriteIntent::IfValue(old)) if new.len() <= old.len());
+    let is_shorter_swap = matches!((content.put_value(), intent), (Some(new), WriteIntent::IfValue(old)) if new.len() <= old.len());
     let only_sets_ttl = *content == Content::SetExpiry
         || content
             .fields()
@@ -159,7 +159,7 @@ fn never_grows(action: &TransactionAction) -> bool {
 
 /// Returns whether a write changes an existing counter, or replaces values that are at least as large.
 fn fits_in_place(stored: &SiblingSet, content: &Content, intent: &WriteIntent) -> bool {
-    let Content::Value(value) = content else {
+    let Some(value) = content.put_value() else {
         return matches!(content, Content::Add(_) | Content::AddAndExpire(_)) && stored.has_live();
     };
 

@@ -100,8 +100,9 @@ impl Applier<'_, '_, '_> {
         &mut self,
         op: &WriteOp,
         replaced: CausalContext,
-        state: LoadedKey,
+        mut state: LoadedKey,
     ) -> Result<WriteResult, Error> {
+        state.damaged.match_derived(&mut state.set, &op.content);
         let effect = Effect {
             op_id: Some(op.op_id),
             ..self.build_effect(&op.key, &state.set, &op.content, replaced, op.expires_at_ms)
@@ -166,6 +167,14 @@ impl Applier<'_, '_, '_> {
         let replaced = replaced.map_err(WriteRejection::Overflow)?;
         let resolved = set.resolve_write(content, &replaced, self.peek_dot());
         resolved.map_err(WriteRejection::InvalidUpdate)?;
+
+        let hides_conflict = content.delta().is_some()
+            && self.meta.feature_level >= FeatureLevel::SAFE_DEFAULTS
+            && !self.meta.conflict_policy.is_lww()
+            && set.has_conflicting_bases();
+        if hides_conflict {
+            return Err(WriteRejection::InvalidUpdate(UpdateError::Conflict));
+        }
         Ok(replaced)
     }
 

@@ -44,8 +44,9 @@ pub(super) fn hmset(overlay: &mut TxnOverlay, args: CommandArgs<'_>) -> Result<R
 }
 
 pub(super) fn hsetnx(overlay: &mut TxnOverlay, args: CommandArgs<'_>) -> Result<Reply, Reply> {
+    let read = |overlay: &mut TxnOverlay| overlay.named_fields(args.key(), [args.at(2)]);
     if overlay
-        .named_fields(args.key(), [args.at(2)])?
+        .read_unseen(args.key(), read)?
         .contains_key(args.at(2))
     {
         return Ok(Reply::flag(false));

@@ -82,7 +82,8 @@ impl TxnOverlay {
         key: &Bytes,
         values: BTreeMap<&Bytes, Option<&Bytes>>,
     ) -> Result<usize, Reply> {
-        let fields = self.named_fields(key, values.keys().copied())?;
+        let fields =
+            self.read_unseen(key, |this| this.named_fields(key, values.keys().copied()))?;
         let (mut writes, mut count) = (Vec::new(), 0);
         for (name, value) in values {
             self.increments.forget_field(key, name);

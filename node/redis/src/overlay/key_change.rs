@@ -89,7 +89,7 @@ pub(crate) fn change_fields_op(
 
 /// Converts a buffered change to `key` into a write of the commit request. Expiry times are
 /// absolute, so the time that a commit takes does not extend them.
-pub(super) fn action(key: Bytes, change: KeyChange) -> kv::action::Action {
+pub(super) fn action(key: Bytes, change: KeyChange, merges_if_equal: bool) -> kv::action::Action {
     match change {
         KeyChange::Put(RedisValue {
             fields: Some(fields),
@@ -102,12 +102,14 @@ pub(super) fn action(key: Bytes, change: KeyChange) -> kv::action::Action {
             kv::action::Action::ChangeFields(kv::ChangeFields {
                 intent: kv::Intent::Overwrite.into(),
                 expires_at_ms: expires_at_ms.unwrap_or(0),
+                merges_if_equal,
                 ..change_fields_op(key, puts)
             })
         }
         KeyChange::Fields { changes, ttl } => kv::action::Action::ChangeFields(kv::ChangeFields {
             expires_at_ms: ttl.expires_at_ms(),
             renews: ttl != TtlChange::Keep,
+            merges_if_equal,
             ..change_fields_op(key, changes)
         }),
         KeyChange::Members { ops, replaces, ttl } => {
@@ -130,6 +132,7 @@ pub(super) fn action(key: Bytes, change: KeyChange) -> kv::action::Action {
             value: value.bytes,
             intent: kv::Intent::Overwrite.into(),
             expires_at_ms: value.expires_at_ms.unwrap_or(0),
+            merges_if_equal,
             ..kv::Put::default()
         }),
         KeyChange::Delete => kv::action::Action::Delete(kv::Delete {

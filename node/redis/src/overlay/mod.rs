@@ -48,6 +48,8 @@ pub(super) struct TxnOverlay {
     pub(super) time_us: u64,
     values: BTreeMap<Bytes, StoredValue>,
     dependencies: BTreeSet<Bytes>,
+    /// The keys whose content the client may have seen. What it writes to them is a read-modify-write.
+    pub(super) seen_keys: BTreeSet<Bytes>,
     /// The keys whose values a command needed but that have not been fetched from the store.
     missing_values: BTreeSet<Bytes>,
     /// The fields that a command needed, if they may not have been fetched.
@@ -134,6 +136,13 @@ impl TxnOverlay {
     /// Returns the key's value, of either type. A hash may lack its fields. Fails if the key has
     /// conflicting versions, which the application must resolve.
     pub(super) fn any_value(&mut self, key: &Bytes) -> Result<Option<RedisValue>, Reply> {
+        if !matches!(
+            self.changes.get(key),
+            Some(KeyChange::Put(_) | KeyChange::Delete)
+        ) {
+            self.seen_keys.insert(key.clone());
+        }
+
         let stored = self
             .values
             .get(key)
@@ -153,6 +162,16 @@ impl TxnOverlay {
             StoredValue::Present(value) => Ok(Some(value.clone())),
             StoredValue::Conflict(versions) => Err(errors::conflict(*versions)),
         }
+    }
+
+    /// Runs `read`, which needs the content of `key` but does not pass it to the client.
+    pub(super) fn read_unseen<T>(&mut self, key: &Bytes, read: impl FnOnce(&mut Self) -> T) -> T {
+        let was_seen = self.seen_keys.contains(key);
+        let result = read(self);
+        if !was_seen {
+            self.seen_keys.remove(key);
+        }
+        result
     }
 
     pub(super) fn put(&mut self, key: &Bytes, bytes: Bytes, expires_at_ms: Option<u64>) {
@@ -354,7 +373,7 @@ impl TxnOverlay {
             let add = self.increments.split(key, &mut change);
             let changes = std::iter::once(change).chain(add);
             changes.map(|change| kv::Action {
-                action: Some(action(key.clone(), change)),
+                action: Some(action(key.clone(), change, !self.seen_keys.contains(key))),
             })
         });
         actions.collect()

@@ -240,6 +240,7 @@ impl OptimisticTransaction<'_> {
             time_us = Some(now_us);
             let mut overlay = TxnOverlay::new(now_us / 1000, read_set.contents());
             overlay.time_us = now_us;
+            overlay.seen_keys = self.watched.versions().keys().cloned().collect();
             overlay.set_listings(Arc::clone(&listings));
             overlay.publisher = Some(Publisher::new(self.backend));
             overlay.allows_blind_adds =

@@ -196,6 +196,7 @@ pub(super) async fn write_key(
         context,
         op_id,
         ttl_ms: resolved.ttl_ms,
+        merges_if_equal: true,
         ..kv::Put::default()
     };
     let put = Some(put);

@@ -12,6 +12,7 @@ use meridian_core::api::backup::{
 use meridian_core::api::write::Effect;
 use meridian_core::catalog::Catalog;
 use meridian_core::catalog::Sharding;
+use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_core::ids::{KeyspaceId, ShardId};
 use meridian_core::limits::FIELD_SIZE_BYTES_MAX;
 use meridian_proto::admin::v1 as pb;
@@ -68,7 +69,10 @@ fn entry_to_wire(catalog: &Catalog, entry: ChangedKey) -> pb::BackupEntry {
         continues: entry.map_part().is_some(),
         versions: visible
             .iter()
-            .map(|version| version_to_wire(catalog, version))
+            .map(|version| pb::BackupVersion {
+                derived: visible.len() > 1 && version.is_derived(),
+                ..version_to_wire(catalog, version)
+            })
             .collect(),
         key: entry.key,
         leased: entry.leased,
@@ -89,6 +93,7 @@ fn version_to_wire(catalog: &Catalog, version: &GroupedVersion<'_>) -> pb::Backu
         written_at_order: newest.map_or(0, |newest| newest.written_at.logical().into()),
         fields: fields.map(|field| field_to_wire(catalog, field)).collect(),
         part: None,
+        derived: false,
         large_map: map.is_some_and(|map| map.extent().is_some()),
         collection: map.is_some_and(|map| map.kind().is_some()),
     }
@@ -129,7 +134,9 @@ pub(crate) fn restored_from_wire(
     let zone = origin_zone(catalog, &request.zone)?;
     check_first(request.first, &request.versions)?;
     let versions = request.versions.into_iter();
-    let effects: Vec<Effect> = versions.map(effect_from_wire).collect::<Result<_, _>>()?;
+    let effects: Vec<Effect> = versions
+        .map(|version| effect_from_wire(catalog, version))
+        .collect::<Result<_, _>>()?;
 
     let sharding = catalog.sharding_of(keyspace);
     for effect in &effects {
@@ -159,7 +166,7 @@ pub(crate) fn restore_page_from_wire(
         let version = restored.version.as_ref();
         let zone = origin_zone(catalog, version.map_or("", |version| &version.zone))?;
         let is_plain = version.is_none_or(|version| !version.deleted && version.part.is_none());
-        let effect = effect_from_wire(restored)?;
+        let effect = effect_from_wire(catalog, restored)?;
         check_placement(sharding, shard, &effect)?;
         if !is_plain
             || versions
@@ -243,7 +250,7 @@ pub(crate) fn keyspace_id_from_wire(id: u64) -> Result<KeyspaceId, ApiError> {
     id.map_err(|_out_of_range| invalid("the keyspace id is out of range".to_owned()))
 }
 
-fn effect_from_wire(restored: pb::RestoreVersion) -> Result<Effect, ApiError> {
+fn effect_from_wire(catalog: &Catalog, restored: pb::RestoreVersion) -> Result<Effect, ApiError> {
     check_key(&restored.key)?;
     let version = restored.version.unwrap_or_default();
     match &version.part {
@@ -273,6 +280,8 @@ fn effect_from_wire(restored: pb::RestoreVersion) -> Result<Effect, ApiError> {
     }
     let content = if version.deleted {
         Content::Tombstone
+    } else if version.derived && catalog.level >= FeatureLevel::SAFE_DEFAULTS {
+        Content::derived(version.value)
     } else {
         Content::Value(version.value)
     };

@@ -16,6 +16,7 @@ pub(crate) mod backups;
 mod bounds;
 pub(crate) mod clocks;
 pub mod cluster_file;
+mod derived_values;
 pub(crate) mod feed_revisions;
 pub(crate) mod keyspace_policy;
 pub(crate) mod keyspace_settings;

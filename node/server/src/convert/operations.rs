@@ -184,6 +184,7 @@ impl RequestScope<'_> {
                 op_id: put.op_id,
                 session: put.session,
                 expected: put.expected,
+                merges_if_equal: put.merges_if_equal,
                 expires_at_ms,
             },
             new_id,
@@ -210,7 +211,7 @@ impl RequestScope<'_> {
                 op_id: delete.op_id,
                 session: delete.session,
                 expected: delete.expected,
-                expires_at_ms: None,
+                ..WriteArgs::default()
             },
             new_id,
         )
@@ -272,6 +273,7 @@ impl RequestScope<'_> {
             op_id: change.op_id,
             session: change.session,
             expected: change.expected,
+            merges_if_equal: change.merges_if_equal,
             expires_at_ms: self.resolve_expiry(change.expires_at_ms, change.ttl_ms),
         };
         self.prepare_write(args, new_id)
@@ -301,7 +303,7 @@ impl RequestScope<'_> {
 
     fn prepare_write(
         &self,
-        args: WriteArgs,
+        mut args: WriteArgs,
         new_id: impl FnOnce() -> u128,
     ) -> Result<PreparedRequest, ApiError> {
         check_key(&args.key)?;
@@ -314,6 +316,10 @@ impl RequestScope<'_> {
         if intent.is_conditional() {
             self.authorize_key(Permission::Read, &args.key)?;
         }
+        if !args.merges_if_equal {
+            self.mark_derived(&mut args.content, &intent, false);
+        }
+
         let write = Write {
             keyspace: self.keyspace.id,
             key: args.key.clone(),
@@ -428,6 +434,7 @@ struct WriteArgs {
     op_id: Option<kv::OpId>,
     session: Bytes,
     expected: Bytes,
+    merges_if_equal: bool,
     expires_at_ms: Option<u64>,
 }
 
@@ -442,6 +449,7 @@ impl Default for WriteArgs {
             op_id: None,
             session: Bytes::new(),
             expected: Bytes::new(),
+            merges_if_equal: false,
             expires_at_ms: None,
         }
     }

@@ -236,7 +236,12 @@ fn new_value_bytes(
         (FieldChange::PutIfAbsent(_), Some(_)) => Err(WriteRejection::Mismatch {
             found: CausalContext::new(),
         }),
-        (FieldChange::Put(value) | FieldChange::PutIfAbsent(value), _) => Ok(Some(value.len())),
+        (
+            FieldChange::Put(value)
+            | FieldChange::PutIfAbsent(value)
+            | FieldChange::PutDerived(value),
+            _,
+        ) => Ok(Some(value.len())),
         (FieldChange::Delete, _) => Ok(None),
         (FieldChange::Add(delta), current) => {
             let number = current.map_or(Some(0), GroupedVersion::number);

@@ -322,7 +322,8 @@ impl Applier<'_, '_, '_> {
     }
 
     fn apply_edit(&mut self, edit: MapEdit, origin: EffectTags) -> Result<WriteResult, Error> {
-        let state = self.load_key(&edit.name)?;
+        let mut state = self.load_key(&edit.name)?;
+        state.damaged.match_derived(&mut state.set, &edit.content);
         if edit.content == Content::SetExpiry {
             self.require_values(&state)?;
         }
@@ -421,6 +422,7 @@ fn field_edit(key: &[u8], name: &Bytes, change: &FieldChange, current: &SiblingS
         FieldChange::Put(value) | FieldChange::PutIfAbsent(value) => {
             edit(Content::Value(value.clone()))
         }
+        FieldChange::PutDerived(value) => edit(Content::derived(value.clone())),
         FieldChange::Delete => edit(Content::Tombstone),
         FieldChange::Add(delta) => {
             // A non-integer value that is an LWW loser to the integer is not replaced, and remains

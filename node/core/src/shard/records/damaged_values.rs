@@ -79,6 +79,17 @@ impl DamagedValues {
         }
     }
 
+    /// Makes the placeholder of a damaged value compare equal to the value of a derived write, if the length and the
+    /// checksum agree. Every replica must find that such a write is a resolution.
+    pub(in crate::shard) fn match_derived(&self, set: &mut SiblingSet, written: &Content) {
+        let value = written.value().filter(|_| written.is_derived());
+        for (dot, damaged) in &self.0 {
+            if let Some(equal) = value.filter(|value| damaged.matches(value)) {
+                set.replace_value(*dot, equal.clone());
+            }
+        }
+    }
+
     /// Repairs the damaged siblings in `set` that `intact`, another zone's sibling set of the same
     /// key, also holds.
     pub(in crate::shard) fn repair(&mut self, set: &mut SiblingSet, intact: &SiblingSet) {

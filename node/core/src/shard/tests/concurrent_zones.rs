@@ -76,3 +76,60 @@ fn log_of_the_previous_release_replays_its_deletes_unchanged() {
     zones[0].delete("k");
     assert_eq!(settled(&mut zones), ["-", "b"]);
 }
+
+/// Lets both zones replace what they have read with `text`.
+fn update_in_both(zones: &mut [TestZone; 2], text: &str) {
+    for zone in zones {
+        let read = WriteIntent::IfContext(zone.sibling_set("k").read_context());
+        zone.write_ok("k", Content::derived(bytes(text)), read);
+    }
+}
+
+#[test]
+fn equal_results_of_read_modify_writes_are_a_conflict_until_one_is_chosen() {
+    let mut zones = zones();
+    zones[0].put("k", "100");
+    replicate(&mut zones);
+
+    update_in_both(&mut zones, "99");
+    assert_eq!(settled(&mut zones), ["99", "99"]);
+    zones[0].set_expiry("k", 50_000);
+    assert_eq!(settled(&mut zones), ["99", "99"]);
+
+    update_in_both(&mut zones, "99");
+    assert_eq!(settled(&mut zones), ["99"]);
+}
+
+#[test]
+fn equal_blind_puts_and_retries_of_one_update_merge() {
+    let mut zones = zones();
+    zones[0].put("k", "a");
+    zones[1].put("k", "a");
+    assert_eq!(settled(&mut zones), ["a"]);
+
+    let op_id = zones[0].new_op_id();
+    for zone in &mut zones {
+        let content = Content::derived(bytes("b"));
+        zone.write_with_op_id(op_id, "k", content, WriteIntent::Overwrite);
+    }
+    assert_eq!(settled(&mut zones), ["b"]);
+}
+
+#[test]
+fn increment_builds_on_equal_initial_values_but_hides_no_conflict() {
+    let increment = |contents: [Content; 2]| {
+        let mut zones = zones();
+        for (zone, content) in zones.iter_mut().zip(contents) {
+            zone.write_ok("k", content, WriteIntent::Blind);
+        }
+        replicate(&mut zones);
+        zones[0].write("k", Content::Add(1), WriteIntent::Blind);
+        settled(&mut zones)
+    };
+    let derived = |text| Content::derived(bytes(text));
+
+    assert_eq!(increment([value("7"), value("7")]), ["8"]);
+    assert_eq!(increment([derived("0"), derived("0")]), ["1"]);
+    assert_eq!(increment([value("5"), value("7")]), ["5", "7"]);
+    assert_eq!(increment([derived("99"), derived("99")]), ["99", "99"]);
+}

@@ -11,6 +11,7 @@ use meridian_proto::kv::v1 as kv;
 
 use super::version_stamps;
 use crate::api_error::ApiError;
+use crate::convert::derived_values::{ReadKeys, merges_if_equal};
 use crate::convert::maps;
 use crate::convert::operations::{check_key, check_value, increment_content};
 use crate::convert::request_scope::RequestScope;
@@ -96,11 +97,20 @@ impl RequestScope<'_> {
     pub(super) fn actions_from_wire(
         &self,
         wire: Vec<kv::Action>,
+        read: &ReadKeys<'_>,
     ) -> Result<Vec<TransactionAction>, ApiError> {
-        let actions: Vec<TransactionAction> = wire
+        let convert = |item: kv::Action| {
+            let may_be_derived = !merges_if_equal(&item);
+            let mut action = self.action_from_wire(item)?;
+            if may_be_derived {
+                self.mark_derived_action(&mut action, read);
+            }
+            Ok(action)
+        };
+        let actions: Vec<_> = wire
             .into_iter()
-            .map(|item| self.action_from_wire(item))
-            .collect::<Result<_, _>>()?;
+            .map(convert)
+            .collect::<Result<_, ApiError>>()?;
         check_repeated_writes(&actions).map_err(ApiError::from_core)?;
         Ok(actions)
     }

@@ -55,12 +55,14 @@ impl RequestScope<'_> {
         check_size(operations, clauses::transaction_size(&transact))?;
         let op_id = self.resolve_op_id(transact.op_id.clone(), new_id)?;
         let zones = self.transaction_zones(&transact)?;
+        let compare = self.comparisons_from_wire(transact.compare)?;
+        let read = self.read_keys(&compare);
         let transaction = Transaction {
             keyspace: self.keyspace.id,
             op_id,
-            compare: self.comparisons_from_wire(transact.compare)?,
-            then: self.actions_from_wire(transact.then)?,
-            otherwise: self.actions_from_wire(transact.otherwise)?,
+            then: self.actions_from_wire(transact.then, &read)?,
+            otherwise: self.actions_from_wire(transact.otherwise, &read)?,
+            compare,
         };
         let actions = transaction.then.iter().chain(&transaction.otherwise);
         let accesses = self.compare_accesses(&transaction.compare);

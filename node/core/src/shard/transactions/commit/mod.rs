@@ -351,7 +351,8 @@ impl Applier<'_, '_, '_> {
     ) -> Result<Vec<(Dot, CausalContext)>, Error> {
         let mut written = Vec::with_capacity(plan.len());
         for (mut write, state) in plan {
-            let state = state.map_or_else(|| self.load_for_write(&write), Ok)?;
+            let mut state = state.map_or_else(|| self.load_for_write(&write), Ok)?;
+            state.damaged.match_derived(&mut state.set, &write.content);
             if write.content.delta().is_some() {
                 // The increment also builds on the increments that have arrived since the part was
                 // prepared.
