@@ -89,6 +89,7 @@ pub use cache::{Cache, CacheOptions, CacheStats};
 pub use calls::builder::ClientBuilder;
 pub use calls::client::Client;
 pub use keys::counter::Added;
+pub use keys::field_conflicts::{FieldConflict, FieldConflicts};
 pub use keys::field_selection::{FieldPage, FieldSelection};
 pub use keys::key_operations::Write;
 pub use keys::keyspace::Keyspace;

@@ -61,7 +61,7 @@ def a_value_and_a_map_at_once_are_settled_as_a_map() -> None:
     kv("--zone", "us-east", "map", "put", "both", "a", "1")
     kv("--zone", "eu-west", "put", "both", "text")
     kv("fault", "heal")
-    expect("a conflict", lambda: kv("conflicts", "--count").strip() != "0")
+    expect("a conflict", lambda: "both" in kv("conflicts"))
     shown = subprocess.run(["kv", "get", "both", "--json"], stdout=subprocess.PIPE, check=False).stdout
     [dot] = [one["dot"] for one in json.loads(shown)["siblings"] if "fields" in one]
     kv("resolve", "both", "--choose", dot)

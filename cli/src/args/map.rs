@@ -30,6 +30,9 @@ pub(crate) enum MapCommand {
         /// not yet arrived from another zone is not replaced
         #[arg(long)]
         overwrite: bool,
+        /// Also discard the values that these fields have lost to concurrent writes, which ends their conflicts
+        #[arg(long, conflicts_with_all = ["if_absent", "overwrite"])]
+        resolve: bool,
         #[command(flatten)]
         write: MapWriteArgs,
     },

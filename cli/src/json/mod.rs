@@ -328,6 +328,31 @@ pub(crate) fn conflict(versions: &Versions, zones: &[&str], age: Duration) -> Va
     with_key(&versions.key, rest)
 }
 
+/// Returns a line of `kv conflicts` for a part of a key. `kind` is `field`, `member` or `element`.
+pub(crate) fn field_conflict(
+    conflict: &meridian_client::FieldConflict,
+    kind: &str,
+    zones: &[&str],
+    age: Duration,
+) -> Value {
+    let values = conflict.versions.iter().map(|version| {
+        let mut object = Map::new();
+        set_bytes(&mut object, "value", &version.value);
+        object.insert("zone".to_owned(), version.zone.as_str().into());
+        object.insert("written_at".to_owned(), time(version.written_at_ms).into());
+        Value::Object(object)
+    });
+
+    let mut object = Map::new();
+    let name = conflict.versions.first().map(|newest| &newest.name[..]);
+    set_bytes(&mut object, kind, name.unwrap_or_default());
+    object.insert("count".to_owned(), conflict.versions.len().into());
+    object.insert("zones".to_owned(), zones.into());
+    object.insert("age_ms".to_owned(), millis(age).into());
+    object.insert("values".to_owned(), values.collect());
+    with_key(&conflict.key, Value::Object(object))
+}
+
 /// Returns the JSON that a merge command (`kv resolve --with`) receives on its standard input.
 pub(crate) fn merge_input(versions: &Entry) -> Value {
     with_key(&versions.key, json!({"siblings": siblings(versions)}))

@@ -132,43 +132,64 @@ impl Client {
         fields: Fields,
         options: &WriteOptions,
     ) -> impl Future<Output = Result<FieldsChanged, Error>> + Send + use<'_, K> {
-        let (key, options) = (copy_bytes(key), options.clone());
-        async move {
-            if options.lease.is_some() {
-                return Err(Error::invalid(
-                    "map fields cannot be attached to a lease: leave the option `lease` unset",
-                ));
-            }
-            let tokens = self.request_tokens(&options.session);
-            let WireIntent {
-                intent,
-                context,
-                expected,
-            } = options.intent.to_wire();
-            let bounds = fields.bounds.clone();
-            let change = wire::ChangeFields {
-                key: key.clone(),
-                expires_at_ms: fields.expires_at_ms.unwrap_or(0),
-                renews: options.ttl.is_some() || fields.expires_at_ms.is_some(),
-                fields: fields.into_wire(),
-                intent,
-                context,
-                level: options.level.to_wire(),
-                op_id: options.op_id.map(OpId::to_wire),
-                ttl_ms: options.ttl.map_or(0, |ttl| millis(ttl).max(1)),
-                session: tokens.token.as_bytes().clone(),
-                expected,
-            };
-            let change = if bounds.is_empty() {
-                Operation::ChangeFields(change)
-            } else {
-                let write = Some(wire::bounded_write::Write::ChangeFields(change));
-                Operation::BoundedWrite(wire::BoundedWrite { write, bounds })
-            };
-            let Outcome::Write(write) = self.operate(change).await? else {
-                return Err(wrong_result_type());
-            };
-            let number = write.number.ok_or_else(|| {
+        self.write_fields(copy_bytes(key), fields, options.clone(), false)
+    }
+
+    /// Like [`Client::change_fields`], but a put also replaces the values that its field has [lost](crate::Map::lost).
+    pub async fn resolve_fields(
+        &self,
+        key: impl AsRef<[u8]>,
+        fields: Fields,
+        options: &WriteOptions,
+    ) -> Result<FieldsChanged, Error> {
+        self.write_fields(copy_bytes(key), fields, options.clone(), true)
+            .await
+    }
+
+    async fn write_fields(
+        &self,
+        key: Bytes,
+        fields: Fields,
+        options: WriteOptions,
+        resolves: bool,
+    ) -> Result<FieldsChanged, Error> {
+        if options.lease.is_some() {
+            return Err(Error::invalid(
+                "map fields cannot be attached to a lease: leave the option `lease` unset",
+            ));
+        }
+        let tokens = self.request_tokens(&options.session);
+        let WireIntent {
+            intent,
+            context,
+            expected,
+        } = options.intent.to_wire();
+        let bounds = fields.bounds.clone();
+        let change = wire::ChangeFields {
+            key: key.clone(),
+            expires_at_ms: fields.expires_at_ms.unwrap_or(0),
+            renews: options.ttl.is_some() || fields.expires_at_ms.is_some(),
+            fields: fields.into_wire(),
+            intent,
+            context,
+            level: options.level.to_wire(),
+            op_id: options.op_id.map(OpId::to_wire),
+            ttl_ms: options.ttl.map_or(0, |ttl| millis(ttl).max(1)),
+            session: tokens.token.as_bytes().clone(),
+            expected,
+            resolves,
+            merges_if_equal: resolves,
+        };
+        let change = if bounds.is_empty() {
+            Operation::ChangeFields(change)
+        } else {
+            let write = Some(wire::bounded_write::Write::ChangeFields(change));
+            Operation::BoundedWrite(wire::BoundedWrite { write, bounds })
+        };
+        let Outcome::Write(write) = self.operate(change).await? else {
+            return Err(wrong_result_type());
+        };
+        let number = write.number.ok_or_else(|| {
                 Error::from(wire::Error {
                     code: tonic::Code::Internal.into(),
                     reason: crate::reason::RESULT_LOST.to_owned(),
@@ -178,10 +199,9 @@ impl Client {
                     ..wire::Error::default()
                 })
             })?;
-            let written = Written::from_wire(key, write);
-            self.update_session(&tokens, &written.session);
-            Ok(FieldsChanged { number, written })
-        }
+        let written = Written::from_wire(key, write);
+        self.update_session(&tokens, &written.session);
+        Ok(FieldsChanged { number, written })
     }
 }
 

@@ -1,6 +1,7 @@
 //! Reads, writes and scans of keys, counters and maps.
 
 pub(crate) mod counter;
+pub(crate) mod field_conflicts;
 pub(crate) mod field_selection;
 pub(crate) mod kept_ttl;
 pub(crate) mod key_operations;

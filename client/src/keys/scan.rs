@@ -3,6 +3,7 @@
 use az::SaturatingAs;
 use bytes::Bytes;
 use futures::{Stream, TryStreamExt as _, stream};
+use meridian_proto::kv::v1 as wire;
 use meridian_proto::kv::v1::operation::Operation;
 
 use crate::calls::client::Client;
@@ -24,6 +25,7 @@ const PAGE_GROWTH: u32 = 4;
 ///
 /// At the default read level, each page is linearizable per shard, but the scan as a whole is not a
 /// snapshot. All pages come from the zone that served the first page.
+#[expect(clippy::struct_excessive_bools, reason = "independent options")]
 pub struct Scan {
     client: Client,
     query: ScanQuery,
@@ -35,6 +37,7 @@ pub struct Scan {
     /// data.
     view: Bytes,
     large_maps: bool,
+    pub(super) field_conflicts: bool,
     is_descending: bool,
     /// The size of the next page, unless the query has one.
     page_keys: u32,
@@ -61,6 +64,7 @@ impl Scan {
             zone: None,
             view: Bytes::new(),
             large_maps: false,
+            field_conflicts: false,
             is_descending: false,
             page_keys: 0,
             remaining: usize::MAX,
@@ -134,12 +138,18 @@ impl Scan {
 
     /// Fetches the next page like [`Scan::next_page`], but includes expiry times and map fields.
     pub async fn next_entries(&mut self) -> Result<Option<Vec<Entry>>, Error> {
+        let response = self.next_response().await?;
+        Ok(response.map(|response| parse_scan_response(response).0))
+    }
+
+    pub(super) async fn next_response(&mut self) -> Result<Option<wire::ScanResponse>, Error> {
         if self.done || self.remaining == 0 {
             return Ok(None);
         }
         let mut scan = self.query.to_wire(self.token.clone());
         scan.view = self.view.clone();
         scan.large_maps = self.large_maps;
+        scan.field_conflicts = self.field_conflicts;
         if scan.limit == 0 {
             scan.limit = self.page_keys;
         }
@@ -148,7 +158,7 @@ impl Scan {
         } else {
             Operation::Scan(scan)
         };
-        let response = self
+        let mut response = self
             .client
             .scan_page(operation, self.zone.as_deref())
             .await?;
@@ -157,7 +167,7 @@ impl Scan {
             self.zone = response.served_by.as_ref().map(|by| by.zone.clone());
         }
         self.session = response.session.clone().into();
-        let (mut entries, token) = parse_scan_response(response);
+        let token = response.next_page_token.clone();
         if !token.is_empty() && token == self.token {
             self.done = true;
             return Err(Error::bad_response(
@@ -166,9 +176,9 @@ impl Scan {
         }
         self.done = token.is_empty();
         self.token = token;
-        entries.truncate(self.remaining);
-        self.remaining -= entries.len();
-        Ok(Some(entries))
+        response.entries.truncate(self.remaining);
+        self.remaining -= response.entries.len();
+        Ok(Some(response))
     }
 
     /// Converts the scan into a stream of entries that fetches pages on demand. The stream ends

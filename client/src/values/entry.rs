@@ -51,8 +51,8 @@ impl CollectionSibling {
 pub struct Map {
     /// The field values by field name.
     pub fields: BTreeMap<Bytes, Bytes>,
-    /// Field values that were superseded by a newer, concurrent write in another zone. Each is kept
-    /// until its field is written again.
+    /// Field values that were superseded by a newer, concurrent write in another zone. They are kept
+    /// until their field is [resolved](crate::Client::resolve_fields) or deleted.
     pub lost: Vec<LostField>,
     /// Set if `fields` has only some of the map's fields: their total number, and the name at which the
     /// next page starts.

@@ -283,6 +283,7 @@ impl ScanQuery {
             stamped: false,
             view: Bytes::new(),
             large_maps: false,
+            field_conflicts: false,
         }
     }
 }

@@ -54,6 +54,12 @@ pub const FIELD_READ_FIELDS_MAX: usize = 65_536;
 /// Maximum total size of the field names and values that one read selects.
 pub const FIELD_READ_BYTES_MAX: usize = 8 << 20;
 
+/// Maximum number of fields of one map that a listing of conflicts returns, so that a key fits into a page.
+pub const CONFLICT_FIELDS_MAX: usize = 100;
+
+/// The size of their values at which the listing returns no further field of that map.
+pub const CONFLICT_FIELDS_BYTES_MAX: usize = 256 << 10;
+
 /// Maximum number of long members of a sorted set that one request sorts because they share their score
 /// and their start. It bounds the request's time like that of a read.
 pub const TIED_MEMBERS_MAX: usize = FIELD_READ_FIELDS_MAX;

@@ -2,8 +2,8 @@
 //! causality tracking (dots).
 //!
 //! In every zone, a field must contain each acknowledged value that no write to the field or to the
-//! entire key can have seen. It must not contain a value that an acknowledged write has seen. For
-//! fields that are incremented, the same rules give bounds on the sum.
+//! entire key can have seen. It must not contain a value that an acknowledged write has seen, except
+//! that a put keeps one which has lost to a concurrent write. For fields that are incremented, the same rules give bounds on the sum.
 //!
 //! Maps that get a TTL are checked only by `expiry` and `convergence`.
 
@@ -38,6 +38,11 @@ impl MapUpdate {
             field == name && !matches!(change, FieldChange::Add(_))
         };
         self.key == key && (self.clears || self.fields.iter().any(overwrites))
+    }
+
+    fn only_puts(&self, name: &Bytes) -> bool {
+        let mut changes = self.fields.iter().filter(|(field, _)| field == name);
+        !self.clears && changes.all(|(_, change)| matches!(change, FieldChange::Put(_)))
     }
 }
 
@@ -106,8 +111,14 @@ impl MapChecker {
         let mut later = others
             .filter(|(other_id, other)| **other_id != id && other.replaces(&update.key, name));
         let may_run_twice = |update: &MapUpdate| promoted && update.repeated;
+        let has_seen = |one, other| self.visibility.has_certainly_seen(one, other);
+        let may_have_lost = later.clone().any(|(other_id, _)| {
+            self.visibility.took_effect(*other_id)
+                && !has_seen(*other_id, id)
+                && !has_seen(id, *other_id)
+        });
         let is_replaced = later.clone().any(|(other_id, other)| {
-            other.acked && self.visibility.has_certainly_seen(*other_id, id)
+            other.acked && has_seen(*other_id, id) && !(may_have_lost && other.only_puts(name))
         });
         let may_be_replaced = later.any(|(other_id, other)| {
             may_run_twice(other) || self.visibility.may_have_seen(*other_id, id)

@@ -1,8 +1,10 @@
-//! `kv conflicts`: lists the keys that have several siblings.
+//! `kv conflicts`: lists the keys that have several siblings, and the fields that have lost a value.
 
-use std::time::Duration;
+use std::collections::BTreeSet;
+use std::time::{Duration, UNIX_EPOCH};
 
-use meridian_client::{DEFAULT_KEYSPACE, ScanQuery, Versions};
+use meridian_client::proto::kv::v1::CollectionType;
+use meridian_client::{DEFAULT_KEYSPACE, FieldConflict, ScanQuery, Versions};
 use serde_json::json;
 
 use crate::app::{App, CommandSession};
@@ -18,7 +20,8 @@ pub(crate) async fn run(app: &mut App<'_>, args: ConflictsArgs) -> CommandResult
         conflicts_only: true,
         ..args.range.query(read)
     };
-    let mut scan = app.client().await?.scan(query).with_large_maps(true);
+    let client = app.client().await?;
+    let mut scan = client.scan(query.clone()).with_large_maps(true);
     let mut count: u64 = 0;
     while let Some(page) = scan.next_page().await? {
         for versions in &page.entries {
@@ -28,6 +31,20 @@ pub(crate) async fn run(app: &mut App<'_>, args: ConflictsArgs) -> CommandResult
             }
         }
     }
+
+    let (mut fields, mut last_key) = (client.field_conflicts(query), None);
+    while let Some(conflict) = fields.next().await.transpose()? {
+        if !args.count {
+            show_field(app, &conflict)?;
+        }
+        count += u64::from(last_key.replace(conflict.key.clone()) != Some(conflict.key));
+    }
+    if last_key.is_some() && !args.count && !app.out.json {
+        app.out.hint(
+            "to keep one value of a field, run `kv map put --resolve KEY FIELD VALUE`. For a member or an element, write it again",
+        );
+    }
+
     if args.count && app.out.json {
         app.out.object(&json!({"conflicts": count}))?;
     } else if args.count {
@@ -54,6 +71,40 @@ fn show(app: &mut App<'_>, versions: &Versions) -> std::io::Result<()> {
         "{}\t{} siblings\t{}\t{} ago",
         human_format::escaped(&versions.key),
         versions.siblings.len(),
+        zones.join(", "),
+        human_format::age(age),
+    );
+    app.out.line(&line)
+}
+
+fn show_field(app: &mut App<'_>, conflict: &FieldConflict) -> std::io::Result<()> {
+    let kind = match conflict.collection {
+        CollectionType::Unspecified => "field",
+        CollectionType::Set | CollectionType::SortedSet => "member",
+        CollectionType::List => "element",
+    };
+    let versions = &conflict.versions;
+    let zones: BTreeSet<&str> = versions
+        .iter()
+        .map(|version| version.zone.as_str())
+        .collect();
+    let zones = Vec::from_iter(zones);
+    let Some(newest) = versions.first() else {
+        return Ok(());
+    };
+    let written = UNIX_EPOCH + Duration::from_millis(newest.written_at_ms);
+    let age = written.elapsed().unwrap_or_default();
+
+    if app.out.json {
+        return app
+            .out
+            .object(&json::field_conflict(conflict, kind, &zones, age));
+    }
+    let line = format!(
+        "{}\t{} values of {kind} {}\t{}\t{} ago",
+        human_format::escaped(&conflict.key),
+        versions.len(),
+        human_format::escaped(&newest.name),
         zones.join(", "),
         human_format::age(age),
     );

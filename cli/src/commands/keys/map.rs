@@ -15,6 +15,17 @@ use crate::{human_format, json};
 /// The number of fields in a page. Every map of an earlier release fits in one, and so in one JSON object.
 const PAGE_FIELDS: u32 = 5000;
 
+/// What a write of fields replaces.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Replaces {
+    /// The visible values of its fields.
+    Values,
+    /// Also the values that they have lost.
+    LostValues,
+    /// Everything in the key.
+    Key,
+}
+
 pub(crate) async fn run(app: &mut App<'_>, command: MapCommand) -> CommandResult {
     match command {
         MapCommand::Put {
@@ -22,27 +33,22 @@ pub(crate) async fn run(app: &mut App<'_>, command: MapCommand) -> CommandResult
             pairs,
             if_absent,
             overwrite,
+            resolve,
             write,
         } => {
-            let intent = if overwrite {
-                Intent::Overwrite
-            } else {
-                Intent::Blind
+            let replaces = match (overwrite, resolve) {
+                (true, _) => Replaces::Key,
+                (false, true) => Replaces::LostValues,
+                (false, false) => Replaces::Values,
             };
-            let changed = write_fields(
-                app,
-                &key,
-                parse_field_puts(&pairs, if_absent)?,
-                intent,
-                write,
-            )
-            .await?;
+            let fields = parse_field_puts(&pairs, if_absent)?;
+            let changed = write_fields(app, &key, fields, replaces, write).await?;
             print_write_result(app, &changed, &human_format::written(&changed.written))
         }
         MapCommand::Delete { key, fields, write } => {
             let fields = fields.iter().map(|name| name.as_bytes());
             let fields = fields.fold(Fields::new(), Fields::delete);
-            let changed = write_fields(app, &key, fields, Intent::Blind, write).await?;
+            let changed = write_fields(app, &key, fields, Replaces::Values, write).await?;
             print_write_result(app, &changed, &human_format::written(&changed.written))
         }
         MapCommand::Add {
@@ -53,7 +59,7 @@ pub(crate) async fn run(app: &mut App<'_>, command: MapCommand) -> CommandResult
             write,
         } => {
             let fields = Fields::new().add_within(field.as_bytes(), by, bounds.range());
-            let changed = write_fields(app, &key, fields, Intent::Blind, write).await?;
+            let changed = write_fields(app, &key, fields, Replaces::Values, write).await?;
             print_write_result(app, &changed, &changed.number.to_string())
         }
         MapCommand::Get {
@@ -87,12 +93,16 @@ async fn write_fields(
     app: &mut App<'_>,
     key: &KeyArgs,
     fields: Fields,
-    intent: Intent,
+    replaces: Replaces,
     write: MapWriteArgs,
 ) -> Result<FieldsChanged, Failure> {
     let session = CommandSession::from_settings(&app.settings)?;
     let options = WriteOptions {
-        intent,
+        intent: if replaces == Replaces::Key {
+            Intent::Overwrite
+        } else {
+            Intent::Blind
+        },
         level: write.write_level.unwrap_or_default(),
         op_id: write.op_id,
         ttl: write.ttl,
@@ -100,11 +110,14 @@ async fn write_fields(
         ..WriteOptions::default()
     };
     app.check_retry(options.op_id).await?;
-    let changed = app
-        .client()
-        .await?
-        .change_fields(key.bytes()?, fields, &options)
-        .await?;
+    let client = app.client().await?;
+    let changed = if replaces == Replaces::LostValues {
+        client
+            .resolve_fields(key.bytes()?, fields, &options)
+            .await?
+    } else {
+        client.change_fields(key.bytes()?, fields, &options).await?
+    };
     session.save_token(&changed.written.session)?;
     Ok(changed)
 }

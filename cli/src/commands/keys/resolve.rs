@@ -68,7 +68,7 @@ async fn resolve_one(app: &mut App<'_>, key: Bytes, strategy: &ResolveStrategy) 
     }
     if !versions.in_conflict() {
         app.out
-            .hint("the key is not in conflict: nothing was changed");
+            .hint("the key is not in conflict: nothing was changed. A conflict of a field takes `kv map put --resolve`");
         return Ok(CommandStatus::Success);
     }
     let written = resolve(&client, &versions, strategy).await?;

@@ -125,6 +125,12 @@ impl ScoreState {
         }
     }
 
+    /// Returns whether merging two concurrent versions discards a score or an increment.
+    pub(crate) fn conflicts_with(&self, other: &Self) -> bool {
+        let are_assigned = self.totals.is_empty() && other.totals.is_empty();
+        self.origin != other.origin && !(are_assigned && self.score == other.score)
+    }
+
     fn take_total(&mut self, writer: u64) -> Option<WriterTotal> {
         let at = self
             .totals
@@ -152,7 +158,7 @@ impl ScoreState {
     }
 
     /// Removes a state from the start of `value`. Returns `None` if it is malformed.
-    pub(super) fn read(value: &mut Bytes) -> Option<Self> {
+    pub(crate) fn read(value: &mut Bytes) -> Option<Self> {
         value.try_get_u8().ok().filter(|format| *format == FORMAT)?;
         let count = value.try_get_u8().ok()?;
         let mut next = || value.try_get_u64().ok();

@@ -17,6 +17,8 @@ pub enum FieldChange {
     Add(i64),
     /// Like `Put`, for a [derived](crate::Content::derived) value. Requires feature level 14.
     PutDerived(Bytes),
+    /// Like `Put`, but also replaces the values that the field has lost. Requires feature level 14.
+    Resolve(Bytes),
 }
 
 /// An atomic update of several fields of one map.
@@ -33,7 +35,10 @@ impl FieldChange {
     /// Returns the value to store, if the change is a put.
     pub const fn value(&self) -> Option<&Bytes> {
         match self {
-            Self::Put(value) | Self::PutIfAbsent(value) | Self::PutDerived(value) => Some(value),
+            Self::Put(value)
+            | Self::PutIfAbsent(value)
+            | Self::PutDerived(value)
+            | Self::Resolve(value) => Some(value),
             Self::Delete | Self::Add(_) => None,
         }
     }

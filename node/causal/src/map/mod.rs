@@ -2,7 +2,7 @@
 //! zones can write.
 //!
 //! If a field is written concurrently, reads return the newest write, and the older one (the
-//! last-writer-wins *loser*) is kept until the field is written again. Increments of a field are
+//! last-writer-wins *loser*) is kept (`lost_values`). Increments of a field are
 //! summed, as in any counter. A write wins over a delete that had not seen it.
 //!
 //! A [`Map`] exists only in read results. It is assembled from the subkeys on each read, appears as
@@ -14,6 +14,7 @@
 mod assemble;
 mod change;
 mod json;
+mod lost_values;
 
 use std::cmp::Ordering;
 use std::hash::{Hash, Hasher};

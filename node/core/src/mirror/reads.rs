@@ -15,7 +15,7 @@ use super::Mirrors;
 use crate::api::inputs_outputs::{PinnedSnapshot, ReleasedRead};
 use crate::api::mirror::{MirrorReadInfo, MirrorRequest};
 use crate::api::request::{
-    LocalRequest, Query, Read as ReadRequest, ReadLevel, ReadResult, Request, Response, ScanFilter,
+    LocalRequest, Query, Read as ReadRequest, ReadLevel, ReadResult, Request, Response,
     ShardRequest, WriteKind,
 };
 use crate::api::request_origin::{RequestOrigin, Requester};
@@ -197,7 +197,7 @@ pub(crate) const fn is_supported_by_mirror(query: &Query) -> bool {
         | Query::DigestPage { .. }
         | Query::BackupDelta(_) => true,
         Query::Fields { is_stamped, .. } => !*is_stamped,
-        Query::Scan { filter, .. } => !matches!(filter, ScanFilter::Conflicts),
+        Query::Scan { filter, .. } => !filter.lists_conflicts(),
         Query::StampedGet { .. }
         | Query::Metadata { .. }
         | Query::Count { .. }

@@ -10,6 +10,7 @@
 pub(crate) mod backup_delta;
 pub mod feed;
 pub mod feed_position;
+mod field_conflicts;
 mod history;
 mod key_count;
 pub(crate) mod levels;

@@ -93,6 +93,7 @@ impl ShardScan<'_> {
         match self.filter {
             ScanFilter::Live | ScanFilter::LiveDescending => self.scan_live(reader),
             ScanFilter::Conflicts => self.scan_conflicts(reader),
+            ScanFilter::FieldConflicts => self.scan_field_conflicts(reader),
             ScanFilter::Directories { prefix_len: within } => self.scan_dirs(reader, within),
         }
     }
@@ -202,6 +203,18 @@ impl ShardScan<'_> {
                 }
             }
         }
+    }
+
+    fn scan_field_conflicts(&self, reader: LogicalKeyReader<'_>) -> Result<ReadResult, Error> {
+        let mut page = ScanPageBuilder::default();
+        let mut from = self.from.to_vec();
+        while let Some((key, set)) = super::field_conflicts::next_map(reader, &from, self.to)? {
+            if page.add_key(&key, set, self.limit()).is_break() {
+                break;
+            }
+            from = successor(&key);
+        }
+        Ok(page.into_result())
     }
 
     /// Returns the next keys of the conflict index, up to one more than the page limit.

@@ -2,10 +2,13 @@
 
 use az::SaturatingAs;
 use bytes::Bytes;
-use meridian_causal::{Content, FieldChange, FieldVersion, Map, MapChange};
+use meridian_causal::{
+    CollectionKind, Content, FieldChange, FieldVersion, Map, MapChange, StoredMember,
+};
 use meridian_core::Error;
 use meridian_core::api::field_selection::FieldSelection;
 use meridian_core::api::map_validation::check_fields;
+use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_core::error::EffectStatus;
 use meridian_core::limits::{FIELD_READ_FIELDS_MAX, FIELD_SIZE_BYTES_MAX};
 use meridian_proto::kv::v1 as kv;
@@ -15,13 +18,17 @@ use crate::api_error::ApiError;
 
 /// Validates the field changes of a write and converts them to the write's content.
 pub(super) fn content_from_wire(
-    fields: Vec<kv::FieldChange>,
-    renews: bool,
+    change: &mut kv::ChangeFields,
+    level: FeatureLevel,
 ) -> Result<Content, ApiError> {
-    let fields = fields
+    // At an earlier level, every put replaces the lost values.
+    let resolves = change.resolves && level >= FeatureLevel::SAFE_DEFAULTS;
+    let fields = std::mem::take(&mut change.fields)
         .into_iter()
-        .map(|field| Ok((field.name, change_from_wire(field.change)?)));
+        .map(|field| Ok((field.name, change_from_wire(field.change, resolves)?)));
     let fields = fields.collect::<Result<_, ApiError>>()?;
+
+    let renews = change.renews;
     let content = Content::Fields(Box::new(MapChange { fields, renews }));
     check_fields(&content).map_err(ApiError::from_core)?;
     Ok(content)
@@ -96,9 +103,13 @@ pub(super) fn describe_oversized(content: &Content) -> Option<Bytes> {
     Some(description.into())
 }
 
-fn change_from_wire(change: Option<kv::field_change::Change>) -> Result<FieldChange, ApiError> {
+fn change_from_wire(
+    change: Option<kv::field_change::Change>,
+    resolves: bool,
+) -> Result<FieldChange, ApiError> {
     use kv::field_change::Change as Wire;
     match change {
+        Some(Wire::Put(value)) if resolves => Ok(FieldChange::Resolve(value)),
         Some(Wire::Put(value)) => Ok(FieldChange::Put(value)),
         Some(Wire::PutIfAbsent(value)) => Ok(FieldChange::PutIfAbsent(value)),
         Some(Wire::Delete(true)) => Ok(FieldChange::Delete),
@@ -129,6 +140,46 @@ impl RequestScope<'_> {
                     next: extent.next.clone(),
                 }),
             })
+    }
+
+    /// Returns the entry of a scan for the fields of `map` that have lost a value.
+    pub(crate) fn field_conflicts_entry(&self, key: Bytes, map: Option<&Map>) -> kv::Entry {
+        let conflicts = map.into_iter().flat_map(Map::conflicts);
+        let conflicts = conflicts.map(|versions| {
+            let kind = versions
+                .first()
+                .and_then(|first| CollectionKind::of_field(&first.name));
+            let collection = kind.map(|(kind, _)| super::members::kind_to_wire(kind));
+            kv::FieldConflict {
+                r#type: collection.unwrap_or_default().into(),
+                versions: versions
+                    .into_iter()
+                    .map(|one| self.version_to_wire(one))
+                    .collect(),
+            }
+        });
+        kv::Entry {
+            key,
+            field_conflicts: conflicts.collect(),
+            ..kv::Entry::default()
+        }
+    }
+
+    /// Converts a version of a field. If that stores a member, the result has its content instead of its stored form.
+    fn version_to_wire(&self, version: &FieldVersion) -> kv::Field {
+        let field = self.field_to_wire(version);
+        let Some(member) = StoredMember::decode(&version.name, [&version.value].into_iter()) else {
+            return field;
+        };
+        let (name, value) = match member.score {
+            Some(state) => (member.value, state.score().get().to_string().into()),
+            None => (Bytes::new(), member.value),
+        };
+        kv::Field {
+            name,
+            value,
+            ..field
+        }
     }
 
     fn field_to_wire(&self, field: &FieldVersion) -> kv::Field {

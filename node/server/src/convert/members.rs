@@ -70,6 +70,14 @@ impl RequestScope<'_> {
     }
 }
 
+pub(super) const fn kind_to_wire(kind: CollectionKind) -> kv::CollectionType {
+    match kind {
+        CollectionKind::Set => kv::CollectionType::Set,
+        CollectionKind::SortedSet => kv::CollectionType::SortedSet,
+        CollectionKind::List => kv::CollectionType::List,
+    }
+}
+
 /// Converts one operation, which orders long members by their whole content.
 pub fn ordered_op_from_wire(op: kv::MemberOp) -> Result<MemberOp, ApiError> {
     op_from_wire(op).map(MemberOp::in_content_order)
@@ -278,18 +286,14 @@ pub(crate) fn results_to_wire(results: &[MemberResult]) -> Vec<kv::MemberResult>
 pub(super) fn collection_to_wire(content: &Content) -> Option<kv::Collection> {
     let map = content.map()?;
     let (kind, size) = map.member_count()?;
-    let collection = match kind {
-        CollectionKind::Set => kv::CollectionType::Set,
-        CollectionKind::SortedSet => kv::CollectionType::SortedSet,
-        CollectionKind::List => kv::CollectionType::List,
-    };
+
     let mut members = map.members();
     if kind == CollectionKind::SortedSet {
         members.sort_by_cached_key(StoredMember::content_order);
     }
 
     Some(kv::Collection {
-        r#type: collection.into(),
+        r#type: kind_to_wire(kind).into(),
         members: members
             .iter()
             .map(|member| member_to_wire(&member.to_member()))

@@ -260,13 +260,13 @@ impl RequestScope<'_> {
     /// state, so the caller also needs the read permission.
     pub(crate) fn prepare_change_fields(
         &self,
-        change: kv::ChangeFields,
+        mut change: kv::ChangeFields,
         new_id: impl FnOnce() -> u128,
     ) -> Result<PreparedRequest, ApiError> {
         self.authorize_key(Permission::Read, &change.key)?;
         let args = WriteArgs {
+            content: maps::content_from_wire(&mut change, self.catalog.level)?,
             key: change.key,
-            content: maps::content_from_wire(change.fields, change.renews)?,
             intent: change.intent,
             context: change.context,
             level: change.level,

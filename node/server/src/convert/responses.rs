@@ -149,6 +149,7 @@ impl RequestScope<'_> {
             siblings: self.siblings_to_wire(set, dedup),
             context,
             key,
+            field_conflicts: Vec::new(),
         }
     }
 

@@ -319,4 +319,14 @@ pub enum ScanFilter {
     },
     /// Keys with a live version, from the end of the range backwards.
     LiveDescending,
+    /// Keys with fields or members that have lost a value, each as a partial map of those. Requires feature level
+    /// `SAFE_DEFAULTS`.
+    FieldConflicts,
+}
+
+impl ScanFilter {
+    /// Returns whether the scan reads an index of conflicts, which a mirror does not keep.
+    pub const fn lists_conflicts(self) -> bool {
+        matches!(self, Self::Conflicts | Self::FieldConflicts)
+    }
 }

@@ -339,6 +339,11 @@ fn small_records(records: &mut Records) {
         |key, bytes| keys::ConflictKey::decode_record(key, bytes),
     );
     records.bytes(
+        "FieldConflict",
+        &keys::FieldConflictKey::encode(SHARD, KEY, b"field"),
+        &keys::FieldConflictKey::encode_record(HEADER),
+    );
+    records.bytes(
         "DeleteConflict",
         &keys::DeleteConflictKey::encode(SHARD, KEY),
         &keys::DeleteConflictKey::encode_record(HEADER),

@@ -239,7 +239,8 @@ fn new_value_bytes(
         (
             FieldChange::Put(value)
             | FieldChange::PutIfAbsent(value)
-            | FieldChange::PutDerived(value),
+            | FieldChange::PutDerived(value)
+            | FieldChange::Resolve(value),
             _,
         ) => Ok(Some(value.len())),
         (FieldChange::Delete, _) => Ok(None),

@@ -10,12 +10,13 @@ use std::ops::ControlFlow;
 use az::SaturatingAs;
 use bytes::Bytes;
 use meridian_causal::{
-    CausalContext, Clear, Content, FieldChange, Hlc, MEMBER_PREFIX, MapChange, OpId, SiblingSet,
-    Subkey, SubkeyKind, TransactionTag, VersionVector, put_context,
+    CausalContext, Clear, Content, Dot, FieldChange, Hlc, MEMBER_PREFIX, MapChange, OpId, Sibling,
+    SiblingSet, Subkey, SubkeyKind, TransactionTag, VersionVector, put_context,
 };
 
 use super::collection::is_small;
 use crate::api::write::Effect;
+use crate::catalog::feature_level::FeatureLevel;
 use crate::error::Error;
 use crate::limits::SUBKEYS_SWEPT_MAX;
 use crate::shard::applier::{Applier, LoadedKey};
@@ -32,6 +33,8 @@ struct MapEdit {
     content: Content,
     /// The versions to replace. `None` replaces all current versions.
     replaced: Option<CausalContext>,
+    /// The current versions that remain although `replaced` is `None`.
+    spared: Vec<Dot>,
     expires_at_ms: Option<u64>,
 }
 
@@ -41,6 +44,7 @@ impl MapEdit {
             name: Subkey { key, kind }.name(),
             content,
             replaced: None,
+            spared: Vec::new(),
             expires_at_ms: None,
         }
     }
@@ -263,9 +267,10 @@ impl Applier<'_, '_, '_> {
             let is_delete = *change == FieldChange::Delete;
             added += u64::from(!is_delete && !set.has_live());
             removed += u64::from(is_delete && set.has_live());
-            edits.extend(
-                (!is_delete || set.has_live()).then(|| field_edit(key, name, change, &set)),
-            );
+            edits.extend((!is_delete || set.has_live()).then(|| MapEdit {
+                spared: self.kept_lost_values(name, change, &set),
+                ..field_edit(key, name, change, &set)
+            }));
         }
         let new_count = (old_count + added).saturating_sub(removed);
         let has_expiry = self.load_subkey(key, SubkeyKind::Expiry)?.has_live();
@@ -293,6 +298,20 @@ impl Applier<'_, '_, '_> {
             context: CausalContext::new(),
             number: Some(number),
         })
+    }
+
+    /// Returns the versions of a field that `change` must not replace, because no plain read has returned them. A
+    /// member has none: the versions of a score are parts of one sum.
+    fn kept_lost_values(&self, name: &[u8], change: &FieldChange, set: &SiblingSet) -> Vec<Dot> {
+        let keeps = matches!(change, FieldChange::Put(_) | FieldChange::PutDerived(_))
+            && !name.starts_with(MEMBER_PREFIX)
+            && !self.meta.conflict_policy.is_lww()
+            && self.meta.feature_level >= FeatureLevel::SAFE_DEFAULTS;
+        if keeps {
+            set.kept_lost_values()
+        } else {
+            Vec::new()
+        }
     }
 
     /// Returns the integer value of a field, or 0 if the field is absent or not an integer.
@@ -327,7 +346,9 @@ impl Applier<'_, '_, '_> {
         if edit.content == Content::SetExpiry {
             self.require_values(&state)?;
         }
-        let replaced = edit.replaced.unwrap_or_else(|| state.set.read_context());
+        let replaced = edit
+            .replaced
+            .unwrap_or_else(|| context_without(&state.set, &edit.spared));
         let mut effect = Effect {
             op_id: origin.op_id,
             transaction: origin.transaction,
@@ -391,6 +412,18 @@ fn delete_edit(write: &IntentWrite, kind: SubkeyKind<'_>, set: &SiblingSet) -> O
     })
 }
 
+/// Returns a context that covers all versions of `set` except those in `spared`.
+fn context_without(set: &SiblingSet, spared: &[Dot]) -> CausalContext {
+    if spared.is_empty() {
+        return set.read_context();
+    }
+    Sibling::context_of(
+        set.siblings()
+            .iter()
+            .filter(|one| !spared.contains(&one.dot)),
+    )
+}
+
 fn parent_key_edit(write: &IntentWrite, content: Content) -> MapEdit {
     let expires_at_ms = write
         .expires_at_ms
@@ -399,6 +432,7 @@ fn parent_key_edit(write: &IntentWrite, content: Content) -> MapEdit {
         name: write.key.clone(),
         content,
         replaced: Some(write.replaced.clone()),
+        spared: Vec::new(),
         expires_at_ms,
     }
 }
@@ -419,7 +453,7 @@ fn expiry_edit(key: &[u8], expires_at_ms: Option<u64>, persists: bool) -> MapEdi
 fn field_edit(key: &[u8], name: &Bytes, change: &FieldChange, current: &SiblingSet) -> MapEdit {
     let edit = |content| MapEdit::subkey(key, SubkeyKind::Field(name), content);
     match change {
-        FieldChange::Put(value) | FieldChange::PutIfAbsent(value) => {
+        FieldChange::Put(value) | FieldChange::PutIfAbsent(value) | FieldChange::Resolve(value) => {
             edit(Content::Value(value.clone()))
         }
         FieldChange::PutDerived(value) => edit(Content::derived(value.clone())),

@@ -3,13 +3,14 @@
 //!
 //! Invariant: an index entry exists exactly when its key's record requires it. To ensure this,
 //! every change to a record goes through [`Applier::load_key`] and [`Applier::store_key_state`].
-//! A delete conflict from before feature level `TOMBSTONE_CHECK` has no entry.
+//! A delete conflict from before feature level `TOMBSTONE_CHECK` has no entry, and neither has
+//! a field conflict from before `SAFE_DEFAULTS`.
 
 use std::ops::ControlFlow;
 
 use az::SaturatingAs;
 use bytes::Bytes;
-use meridian_causal::{Dot, NEVER_MS, Sibling, SiblingDedup, SiblingSet, Subkey};
+use meridian_causal::{Dot, NEVER_MS, Sibling, SiblingDedup, SiblingSet, Subkey, SubkeyKind};
 use meridian_storage::{PartialRecord, Read};
 
 use super::damaged_values::DamagedValues;
@@ -18,8 +19,8 @@ use crate::catalog::feature_level::FeatureLevel;
 use crate::error::Error;
 use crate::shard::applier::{Applier, LoadedKey};
 use crate::store::keys::{
-    ConflictKey, DeleteConflictKey, ExpiryKey, LwwLosers, RecordKind, ShardPrefix, SubkeySummary,
-    TombstoneKey, VersionKey,
+    ConflictKey, DeleteConflictKey, ExpiryKey, FieldConflictKey, LwwLosers, RecordKind,
+    ShardPrefix, SubkeySummary, TombstoneKey, VersionKey,
 };
 use crate::store::record::RecordHeader;
 
@@ -150,6 +151,7 @@ pub(super) fn scan_back(
 /// The contribution of one sibling set to the shard's conflict, tombstone and expiry indexes, and
 /// to its counts of keys, conflicts and tombstones.
 #[derive(Debug, Default, PartialEq, Eq)]
+#[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
 pub(in crate::shard) struct IndexContribution {
     pub(in crate::shard) is_live: bool,
     pub(in crate::shard) bytes: RecordBytes,
@@ -159,6 +161,8 @@ pub(in crate::shard) struct IndexContribution {
     pub(in crate::shard) is_conflict: bool,
     /// Whether the set has both a tombstone and a live sibling.
     is_delete_conflict: bool,
+    /// Whether the set is that of a field which may have lost a value.
+    is_field_conflict: bool,
     /// The dots of all siblings if all of them are tombstones, and otherwise empty.
     pub(in crate::shard) tombstones: Vec<Dot>,
     /// The times at which the key is listed in the expiry index, sorted and without duplicates.
@@ -176,7 +180,8 @@ impl IndexContribution {
         subkeys: Option<SubkeySummary>,
     ) -> Self {
         let (is_live, is_map) = (set.has_live(), SubkeySummary::has_visible_fields(subkeys));
-        let is_key = Subkey::parse(name).is_none();
+        let kind = Subkey::parse(name).map(|subkey| subkey.kind);
+        let is_key = kind.is_none();
         let tombstones = if is_live {
             Vec::new()
         } else {
@@ -189,6 +194,7 @@ impl IndexContribution {
                 && is_live
                 && (is_map || set.is_conflict_by(SiblingDedup::Operation)),
             is_delete_conflict: is_live && !set.siblings().iter().all(Sibling::is_live),
+            is_field_conflict: matches!(kind, Some(SubkeyKind::Field(field)) if set.may_have_lost_value(field)),
             tombstones,
             expiries: expiry_times(set, subkeys.is_some_and(|subkeys| subkeys.is_recounting)),
         }
@@ -407,8 +413,28 @@ impl Applier<'_, '_, '_> {
                 self.work.delete(store_key);
             }
         }
+        if before.is_field_conflict != after.is_field_conflict {
+            self.index_field_conflict(key, after.is_field_conflict);
+        }
         self.index_tombstones(key, &before.tombstones, &after.tombstones);
         self.index_expiries(key, &before.expiries, &after.expiries);
+    }
+
+    fn index_field_conflict(&mut self, name: &[u8], is_conflict: bool) {
+        if self.meta.feature_level >= FeatureLevel::SAFE_DEFAULTS
+            && let Some(Subkey {
+                key,
+                kind: SubkeyKind::Field(field),
+            }) = Subkey::parse(name)
+        {
+            let store_key = FieldConflictKey::encode(self.prefix, key, field);
+            if is_conflict {
+                self.work
+                    .put(store_key, FieldConflictKey::encode_record(self.header));
+            } else {
+                self.work.delete(store_key);
+            }
+        }
     }
 
     fn index_expiries(&mut self, key: &[u8], before: &[u64], after: &[u64]) {

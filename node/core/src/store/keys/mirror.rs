@@ -26,12 +26,6 @@ const FORMAT: u8 = 1;
 /// the version vector of the writes that it contains.
 const SHARD_FORMAT: u8 = 2;
 
-/// The byte that follows `00` to encode a zero byte of the user key.
-const ESCAPED_ZERO: u8 = 0xff;
-
-/// The byte that follows `00` to terminate the user key.
-const KEY_TERMINATOR: u8 = 0x01;
-
 /// Maps `[MirrorVersion][keyspace][shard][key, escaped][generation u64 BE,
 /// inverted]` to a record in the format of [`VersionKey`](super::VersionKey). A key's newest
 /// generation sorts first.
@@ -49,13 +43,7 @@ impl MirrorVersionKey {
     /// scan from it visits that key and all greater ones.
     pub fn key_prefix(shard_prefix: ShardPrefix, user_key: &[u8]) -> Vec<u8> {
         let mut store_key = begin_key(RecordKind::MirrorVersion, shard_prefix, user_key.len() + 10);
-        for byte in user_key {
-            store_key.push(*byte);
-            if *byte == 0 {
-                store_key.push(ESCAPED_ZERO);
-            }
-        }
-        store_key.extend_from_slice(&[0, KEY_TERMINATOR]);
+        super::escaped::append(&mut store_key, user_key);
         store_key
     }
 
@@ -86,19 +74,10 @@ impl MirrorVersionKey {
         let (escaped, generation) = key_suffix(store_key)?
             .split_last_chunk::<8>()
             .ok_or_else(damaged)?;
-        let mut user_key = Vec::with_capacity(escaped.len());
-        let mut bytes = escaped.iter();
-        while let Some(byte) = bytes.next() {
-            match (byte, (*byte == 0).then(|| bytes.next()).flatten()) {
-                (0, Some(&ESCAPED_ZERO)) => user_key.push(0),
-                (0, Some(&KEY_TERMINATOR)) if bytes.len() == 0 => {
-                    return Ok((user_key, !u64::from_be_bytes(*generation)));
-                }
-                (0, _) => return Err(damaged()),
-                (byte, _) => user_key.push(*byte),
-            }
-        }
-        Err(damaged())
+        let Some((user_key, [])) = super::escaped::split(escaped) else {
+            return Err(damaged());
+        };
+        Ok((user_key, !u64::from_be_bytes(*generation)))
     }
 }
 

@@ -19,7 +19,9 @@ mod commit_decision;
 mod conflict;
 mod delete_conflict;
 mod deletion_log;
+mod escaped;
 mod expiry;
+mod field_conflict;
 mod history;
 mod lease;
 mod local_change;
@@ -55,6 +57,7 @@ pub use conflict::{ConflictKey, LwwLosers};
 pub use delete_conflict::DeleteConflictKey;
 pub use deletion_log::DeletionLogKey;
 pub use expiry::ExpiryKey;
+pub use field_conflict::FieldConflictKey;
 pub use history::{HistoryHead, HistoryHeadKey, Inheritance, InheritedPageKey};
 pub use lease::{LeaseKey, LeasedKey};
 pub use local_change::{LocalChange, LocalChangeKey};
@@ -161,6 +164,8 @@ pub enum RecordKind {
     /// The start of the history for watchers, and the pages of it that the shard has inherited. Suffix: none
     /// for the start, and the number of entries up to its end for a page.
     History = 0x1e,
+    /// Marks a field that may have lost a value. Suffix: the escaped key, and the field.
+    FieldConflict = 0x1f,
     /// A mirror's record of a key in one generation. Suffix: the escaped user key, then the bitwise
     /// inverted generation.
     MirrorVersion = 0x20,
@@ -189,7 +194,7 @@ pub enum RecordKind {
 
 impl RecordKind {
     /// All kinds, in ascending order of their numbers.
-    pub const ALL: [Self; 38] = [
+    pub const ALL: [Self; 39] = [
         Self::Version,
         Self::Conflict,
         Self::Tombstone,
@@ -218,6 +223,7 @@ impl RecordKind {
         Self::TransactionLog,
         Self::DeleteConflict,
         Self::History,
+        Self::FieldConflict,
         Self::MirrorVersion,
         Self::MirrorShard,
         Self::MirrorPointer,
@@ -327,7 +333,7 @@ pub fn successor(key: &[u8]) -> Vec<u8> {
 }
 
 /// The kinds that make up the state of a shard and are included in its Raft snapshot.
-const SHARD_STATE: [RecordKind; 21] = [
+const SHARD_STATE: [RecordKind; 22] = [
     RecordKind::Version,
     RecordKind::Conflict,
     RecordKind::RecoveredWrite,
@@ -346,6 +352,7 @@ const SHARD_STATE: [RecordKind; 21] = [
     RecordKind::TransactionLog,
     RecordKind::DeleteConflict,
     RecordKind::History,
+    RecordKind::FieldConflict,
     RecordKind::Outbox,
     RecordKind::Change,
     RecordKind::StagedPage,

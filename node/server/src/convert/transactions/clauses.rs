@@ -164,7 +164,7 @@ impl RequestScope<'_> {
         }
     }
 
-    fn fields_action(&self, change: kv::ChangeFields) -> Result<TransactionAction, ApiError> {
+    fn fields_action(&self, mut change: kv::ChangeFields) -> Result<TransactionAction, ApiError> {
         check_key(&change.key)?;
         Ok(TransactionAction::Write {
             intent: self.intent_from_wire(
@@ -173,8 +173,8 @@ impl RequestScope<'_> {
                 &change.context,
                 &change.expected,
             )?,
+            content: maps::content_from_wire(&mut change, self.catalog.level)?,
             key: change.key,
-            content: maps::content_from_wire(change.fields, change.renews)?,
             expires_at_ms: self.resolve_expiry(change.expires_at_ms, change.ttl_ms),
         })
     }

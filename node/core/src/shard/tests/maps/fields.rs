@@ -26,7 +26,7 @@ fn writes_to_different_fields_do_not_conflict_and_increments_are_summed() {
 }
 
 #[test]
-fn newest_write_of_a_field_wins_and_the_loser_is_kept_until_the_next_write() {
+fn newest_write_of_a_field_wins_and_the_loser_outlives_the_next_write() {
     let mut zones = zones_with_map();
     zones[0].write_fields(&[("a", put("older"))]);
     zones[1].clock_ms = 9_000;
@@ -38,7 +38,10 @@ fn newest_write_of_a_field_wins_and_the_loser_is_kept_until_the_next_write() {
     );
     zones[0].write_fields(&[("a", put("by a slow clock"))]);
     expect_everywhere(&mut zones, &[r#"{"a":"by a slow clock","b":"1"}"#]);
-    assert_eq!(zones[1].load_with_map().map().unwrap().losers(), []);
+    assert_eq!(
+        zones[1].load_with_map().map().unwrap().losers()[0].value,
+        "older"
+    );
 }
 
 #[test]

@@ -4,6 +4,7 @@
 mod expiry;
 mod fields;
 mod large;
+mod lost_values;
 mod members;
 mod reads;
 

@@ -13,6 +13,7 @@ use meridian_causal::{Incarnation, SiblingDedup, VersionVector};
 use meridian_core::api::mirror::MirrorReadInfo;
 use meridian_core::api::request::{Query, Read, ReadLevel, ScanFilter};
 use meridian_core::api::transaction::ViewHandle;
+use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_core::catalog::users::Permission;
 use meridian_core::ids::ShardId;
 use meridian_core::limits::{RANGE_KEYS_MAX, SCAN_KEYS_MAX};
@@ -131,7 +132,7 @@ struct MergedPage {
 
 impl ScanPlan {
     fn new(scope: &RequestScope<'_>, scan: &kv::Scan, order: ScanOrder) -> Result<Self, ApiError> {
-        let filter = filter_of(scan, order)?;
+        let filter = filter_of(scan, order, scope.catalog.level)?;
         let fingerprint = ScanFingerprint::new(scope, scan).in_order(order);
         let start = scan.from.clone().max(scan.prefix.clone());
         let to = range_end(&scan.prefix, &scan.to);
@@ -294,8 +295,19 @@ impl ScanPlan {
     }
 }
 
-fn filter_of(scan: &kv::Scan, order: ScanOrder) -> Result<ScanFilter, ApiError> {
+fn filter_of(
+    scan: &kv::Scan,
+    order: ScanOrder,
+    level: FeatureLevel,
+) -> Result<ScanFilter, ApiError> {
+    // At an earlier level, the flag is ignored, as it is by the nodes of that release.
+    let lists_fields = scan.field_conflicts && level >= FeatureLevel::SAFE_DEFAULTS;
     match order {
+        _ if scan.field_conflicts && !scan.conflicts_only => {
+            let message = "a scan that sets `field_conflicts` must also set `conflicts_only`";
+            Err(ApiError::invalid("INVALID_ARGUMENT", message))
+        }
+        ScanOrder::Ascending if lists_fields => Ok(ScanFilter::FieldConflicts),
         ScanOrder::Ascending if scan.conflicts_only => Ok(ScanFilter::Conflicts),
         ScanOrder::Ascending => Ok(ScanFilter::Live),
         ScanOrder::Descending if scan.conflicts_only || scan.stamped => {

@@ -89,7 +89,7 @@ impl KvService {
         else {
             return Ok(None);
         };
-        if plan.filter == ScanFilter::Conflicts {
+        if plan.filter.lists_conflicts() {
             return Ok(None);
         }
 
@@ -250,7 +250,7 @@ fn encode_entries(
     let (policy, dedup) = (scope.conflict_policy(), plan.sibling_dedup());
     for (key, set) in keys {
         let visible = match (policy, plan.filter) {
-            (ConflictPolicy::Siblings, _) => Cow::Borrowed(&set),
+            (ConflictPolicy::Siblings, _) | (_, ScanFilter::FieldConflicts) => Cow::Borrowed(&set),
             // Skip keys without a live LWW loser; a delete that lost is not a conflict. A keys-only
             // scan cannot determine whether the values differ.
             (ConflictPolicy::Newest { .. }, ScanFilter::Conflicts)
@@ -268,7 +268,11 @@ fn encode_entries(
         if !visible.has_live() && !is_dir {
             continue;
         }
-        let entry = scope.scan_entry(key, &visible, dedup);
+        let entry = if plan.filter == ScanFilter::FieldConflicts {
+            scope.field_conflicts_entry(key, set.map())
+        } else {
+            scope.scan_entry(key, &visible, dedup)
+        };
         if !budget.try_add(entry.encoded_len()) {
             // The page is full, so the next page starts at the first key that did not fit.
             next = Some(plan.order.bound_at(&entry.key));
