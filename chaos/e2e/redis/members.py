@@ -205,8 +205,11 @@ assert rejects_pop(ZONES[0], "--pops zone:us-east")
 assert subprocess.run(["kv", "keyspace", "alter", "default", "--pops", "us-east"], capture_output=True).returncode != 0
 kv("keyspace", "alter", "default", "--pops", "zone:us-east")
 expect("other zones name the popping zone", lambda: rejects_pop(ZONES[1], "only in zone us-east"))
+# The commands include float increments.
+kv("keyspace", "alter", "default", "--conflicts", "newest")
 for seed in range(SEEDS):
     random_commands(seed)
+kv("keyspace", "alter", "default", "--conflicts", "siblings")
 files_and_backups()
 large_ranges_are_removed()
 blocked_clients_are_served_in_order()

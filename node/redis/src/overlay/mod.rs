@@ -79,6 +79,8 @@ pub(super) struct TxnOverlay {
     pub(super) accesses: usize,
     /// Whether keys may be incremented blindly, without reading their values first.
     pub(super) allows_blind_adds: bool,
+    /// Whether `INCRBYFLOAT` and `HINCRBYFLOAT` are rejected.
+    pub(super) rejects_float_increments: bool,
     /// The keys that were incremented without reading their stored values (blindly). For these
     /// keys, `values` holds only the sum of the increments.
     blind_keys: BTreeSet<Bytes>,

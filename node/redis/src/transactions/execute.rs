@@ -240,6 +240,10 @@ impl OptimisticTransaction<'_> {
             time_us = Some(now_us);
             let mut overlay = TxnOverlay::new(now_us / 1000, read_set.contents());
             overlay.time_us = now_us;
+            overlay.rejects_float_increments = self
+                .backend
+                .service
+                .keeps_concurrent_writes(self.backend.keyspace);
             overlay.seen_keys = self.watched.versions().keys().cloned().collect();
             overlay.set_listings(Arc::clone(&listings));
             overlay.publisher = Some(Publisher::new(self.backend));

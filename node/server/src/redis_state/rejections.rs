@@ -33,11 +33,15 @@ const RESOLVE: &str = "Resolve the conflicts that kv conflicts lists, or let the
     kv keyspace alter KEYSPACE --conflicts newest";
 
 /// The causes whose reason is the first word of an error reply, or appears in it in parentheses.
-const CAUSES: [Cause; 17] = [
+const CAUSES: [Cause; 18] = [
     cause(
         "POP_NOT_ALLOWED",
         "Job queues need a sync keyspace: kv keyspace alter KEYSPACE --mode sync. An async keyspace pops only in the \
          zones that --pops allows.",
+    ),
+    cause(
+        "FLOAT_INCREMENT_NOT_ALLOWED",
+        "Count in a smaller unit with INCRBY or HINCRBY, or change the mode: kv keyspace alter KEYSPACE --mode sync",
     ),
     cause(
         "COMMAND_UNSUPPORTED",

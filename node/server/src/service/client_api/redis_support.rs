@@ -165,6 +165,14 @@ impl KvService {
         self.with_keyspace(keyspace, is_granted).unwrap_or(false)
     }
 
+    /// Returns whether several zones write the keyspace, and its user has not chosen to let the last writer win.
+    pub fn keeps_concurrent_writes(&self, keyspace: &str) -> bool {
+        let catalog = self.calls.cluster.catalog();
+        catalog.keyspace_named(keyspace).is_some_and(|keyspace| {
+            keyspace.policy.has_concurrent_zones() && !catalog.conflict_policy(keyspace).is_lww()
+        })
+    }
+
     /// Returns the number of zones that store the keyspace, or 0 if it does not exist.
     pub fn zone_count(&self, keyspace: &str) -> usize {
         let zones = self.with_keyspace(keyspace, |keyspace| keyspace.policy.zones.len());
