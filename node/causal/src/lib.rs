@@ -38,6 +38,7 @@ mod ids;
 mod key_digest;
 mod lww;
 mod map;
+mod obsolete;
 mod op_id;
 mod rename_actor;
 mod resolve_write;

@@ -232,6 +232,12 @@ impl Applier<'_, '_, '_> {
         let latest = set
             .last_written_at()
             .filter(|_| self.meta.conflict_policy.is_lww());
+        let written_at = latest.map_or(self.header.hlc, |last| last.tick(0).max(self.header.hlc));
+        // A TTL change copies the counter, and must not let it beat a newer put.
+        let copied = set.siblings().iter().filter(|one| replaced.covers(one.dot));
+        let copied_at = (*requested == Content::SetExpiry
+            && self.meta.feature_level >= FeatureLevel::SAFE_DEFAULTS)
+            .then(|| copied.map(|one| one.written_at).max());
         Effect {
             key: key.clone(),
             content: if self.injected_bugs.resets_forget.is_on() {
@@ -240,7 +246,7 @@ impl Applier<'_, '_, '_> {
                 content
             },
             replaced,
-            written_at: latest.map_or(self.header.hlc, |last| last.tick(0).max(self.header.hlc)),
+            written_at: copied_at.flatten().unwrap_or(written_at),
             expires_at_ms,
             op_id: None,
             transaction: None,

@@ -234,7 +234,7 @@ impl Applier<'_, '_, '_> {
     }
 
     /// Removes the versions that `replaced` covers in all zones, with a write that has no content.
-    pub(super) fn remove_versions(
+    pub(in crate::shard) fn remove_versions(
         &mut self,
         key: &Bytes,
         replaced: CausalContext,

@@ -79,7 +79,7 @@ impl Applier<'_, '_, '_> {
         Ok(())
     }
 
-    pub(super) fn can_write_key(&self, key: &[u8]) -> bool {
+    pub(in crate::shard) fn can_write_key(&self, key: &[u8]) -> bool {
         !self.meta.is_sealed() && self.meta.quarantined.is_none() && !self.is_locked(key)
     }
 }

@@ -2,9 +2,11 @@
 //! 8).
 
 use az::SaturatingAs;
-use meridian_causal::{Dot, Incarnation, Subkey, parent_key};
+use bytes::Bytes;
+use meridian_causal::{Content, Dot, Incarnation, SiblingSet, Subkey, parent_key};
 
 use crate::api::write::Effect;
+use crate::catalog::feature_level::FeatureLevel;
 use crate::catalog::key_hash;
 use crate::error::Error;
 use crate::shard::applier::Applier;
@@ -80,7 +82,12 @@ impl Applier<'_, '_, '_> {
         };
         let recovered_key =
             (!is_known && self.meta.promotion_base.is_some()).then(|| effect.key.clone());
+        let contested_key =
+            is_concurrent_with_counter(&state.set, &effect).then(|| effect.key.clone());
         let context = self.apply_effect(dot, effect, state)?;
+        if let Some(key) = contested_key {
+            self.remove_cancelled_counters(&key)?;
+        }
         if let Some(key) = recovered_key {
             self.list_recovered_writes(&key, &[dot])?;
         }
@@ -97,9 +104,30 @@ impl Applier<'_, '_, '_> {
         Ok(())
     }
 
+    /// Every zone that sees both the counter and its reset does this, so one that cannot write now may skip it.
+    fn remove_cancelled_counters(&mut self, key: &Bytes) -> Result<(), Error> {
+        if self.meta.feature_level < FeatureLevel::SAFE_DEFAULTS || !self.can_write_key(key) {
+            return Ok(());
+        }
+        let state = self.load_key(key)?;
+        let cancelled = state.set.cancelled_counters();
+        if cancelled.is_empty() {
+            return Ok(());
+        }
+        self.remove_versions(key, cancelled, state)
+    }
+
     fn request_rewind(&mut self, incarnation: Incarnation) {
         if !self.applied.rewind_incarnations.contains(&incarnation) {
             self.applied.rewind_incarnations.push(incarnation);
         }
     }
+}
+
+/// Returns whether `effect` is a counter that will have a sibling of another kind, or the reverse.
+fn is_concurrent_with_counter(set: &SiblingSet, effect: &Effect) -> bool {
+    let is_counter = |content: &Content| matches!(content, Content::Counter(_));
+    set.siblings().iter().any(|one| {
+        is_counter(&one.content) != is_counter(&effect.content) && !effect.replaced.covers(one.dot)
+    })
 }

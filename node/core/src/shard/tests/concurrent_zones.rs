@@ -133,3 +133,54 @@ fn increment_builds_on_equal_initial_values_but_hides_no_conflict() {
     assert_eq!(increment([value("5"), value("7")]), ["5", "7"]);
     assert_eq!(increment([derived("99"), derived("99")]), ["99", "99"]);
 }
+
+/// Returns what remains of a counter of 5 if the first zone changes its TTL after the second has written `content`.
+fn after_concurrent_ttl_change(
+    policy: ConflictPolicy,
+    increments: i64,
+    content: Content,
+) -> Vec<String> {
+    let mut zones = zones_at(FeatureLevel::NEWEST, policy);
+    zones[0].increment("k", 5);
+    replicate(&mut zones);
+
+    (0..increments).for_each(|_| assert!(zones[0].increment("k", 1) > 5));
+    zones[1].clock_ms = 2_000;
+    zones[1].write_ok("k", content, WriteIntent::Overwrite);
+    zones[0].clock_ms = 3_000;
+    zones[0].set_expiry("k", 50_000);
+
+    let all = settled(&mut zones);
+    let set = zones[0].sibling_set("k");
+    let winner = policy
+        .read(&set)
+        .versions()
+        .pop()
+        .and_then(|one| one.value());
+    match winner.filter(|_| policy.is_lww()) {
+        Some(winner) => vec![String::from_utf8(winner.to_vec()).unwrap()],
+        None => all,
+    }
+}
+
+#[test]
+fn ttl_change_of_a_counter_revives_and_replaces_nothing() {
+    for policy in [ConflictPolicy::Siblings, LWW] {
+        assert_eq!(
+            after_concurrent_ttl_change(policy, 0, Content::Tombstone),
+            ["-"]
+        );
+        assert_eq!(
+            after_concurrent_ttl_change(policy, 0, value("text")),
+            ["text"]
+        );
+        assert_eq!(after_concurrent_ttl_change(policy, 0, value("9")), ["9"]);
+    }
+    assert_eq!(after_concurrent_ttl_change(LWW, 1, value("text")), ["text"]);
+}
+
+#[test]
+fn increment_before_a_ttl_change_survives_a_concurrent_delete() {
+    let remaining = after_concurrent_ttl_change(ConflictPolicy::Siblings, 2, Content::Tombstone);
+    assert_eq!(remaining, ["2"]);
+}
