@@ -292,6 +292,7 @@ pub const fn action_name(action: &ClientAction) -> &'static str {
             WriteIntent::IfContext(_) => "put-if-context",
             WriteIntent::IfValue(_) => "put-if-value",
             WriteIntent::IfWithin(_) => "add-if-within",
+            WriteIntent::BlindAfter(_) | WriteIntent::OverwriteAfter(_) => "write-after-failover",
         },
         ClientAction::Get { .. } => "get",
         ClientAction::Scan { .. } => "scan",

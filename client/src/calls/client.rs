@@ -20,6 +20,7 @@ use crate::connection::proxy_endpoints::Route;
 use crate::retries::rate_limit_wait::RateLimitWait;
 use crate::retries::retry::{RetryBudget, attempt_timeout};
 use crate::routing::link_pool::LinkPool;
+use crate::routing::own_writes::OwnWrites;
 use crate::routing::proxy_choice::choose_route;
 use crate::routing::routes::{RoutingScope, RoutingTable};
 use crate::values::error::Error;
@@ -42,6 +43,7 @@ pub(crate) struct SharedClientState {
     pub(crate) timeout: Duration,
     pub(crate) budget: RetryBudget,
     pub(crate) caches: CacheRegistry,
+    pub(crate) own_writes: OwnWrites,
     routes: RwLock<Arc<RoutingTable>>,
     links: Arc<LinkPool>,
     last_refresh: Mutex<Instant>,
@@ -62,6 +64,7 @@ impl SharedClientState {
             timeout: builder.timeout,
             budget: RetryBudget::new(),
             caches: CacheRegistry::default(),
+            own_writes: OwnWrites::default(),
             routes: RwLock::new(Arc::new(routes)),
             links: Arc::new(links),
             last_refresh: Mutex::new(Instant::now()),

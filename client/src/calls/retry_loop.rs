@@ -141,7 +141,16 @@ impl<'a> RetryLoop<'a> {
             None => None,
         };
         self.inner.check_route(&routes, self.keyspace)?;
-        let node = self.choose_node(&routes, shard)?;
+        let mut node = self.choose_node(&routes, shard)?;
+        let may_diverge = self.may_write_in_several_zones(&routes);
+        if may_diverge {
+            if self.keep_with_earlier_write(&routes, node) {
+                node = self.choose_node(&routes, shard)?;
+            }
+            self.inner
+                .own_writes
+                .attach(self.keyspace, &node.zone, &mut self.operation);
+        }
         self.attempts += 1;
         let started = Instant::now();
         let until = started + attempt_timeout(self.time_left());
@@ -174,28 +183,60 @@ impl<'a> RetryLoop<'a> {
         }
 
         if let Err(error) = &result {
-            self.tried.push(node.addr.clone());
-            let is_local = node.zone == routes.zone_for(self.keyspace);
-            self.has_moved =
-                is_local && Box::pin(self.inner.has_moved(self.keyspace, &node.zone, error)).await;
-            if error.reason() == reason::NOT_ADMITTED {
-                // The node may have been removed from the cluster, and its zone rebuilt with other
-                // nodes.
-                self.inner.refresh_soon();
-            }
+            Box::pin(self.record_failure(&routes, node, error)).await;
         }
-        let is_read_only = !self.operation.is_write();
         match result {
             Ok(reply) => {
                 self.record_leader(&routes, shard, &reply);
+                if may_diverge {
+                    self.inner.own_writes.record(
+                        self.keyspace,
+                        &self.operation,
+                        &reply.outcome,
+                        &reply.via,
+                    );
+                }
                 Ok(reply)
             }
-            Err(error) if is_read_only => Err(error.without_effect()),
+            Err(error) if !self.operation.is_write() => Err(error.without_effect()),
             Err(error) => {
                 self.pin_uncertain_write(&error, node, &routes);
                 Err(error)
             }
         }
+    }
+
+    async fn record_failure(&mut self, routes: &RoutingTable, node: &RouteNode, error: &Error) {
+        self.tried.push(node.addr.clone());
+        let is_local = node.zone == routes.zone_for(self.keyspace);
+        self.has_moved = is_local && self.inner.has_moved(self.keyspace, &node.zone, error).await;
+        if error.reason() == reason::NOT_ADMITTED {
+            // The node may have been removed from the cluster, and its zone rebuilt with other nodes.
+            self.inner.refresh_soon();
+        }
+    }
+
+    /// Returns whether this is a write, and the client's next one may go to a zone that has not received it.
+    fn may_write_in_several_zones(&self, routes: &RoutingTable) -> bool {
+        !self.inner.stay_in_zone
+            && self.operation.is_write()
+            && routes.has_concurrent_zones(self.keyspace)
+    }
+
+    /// Stops a write from failing over to `node` if it could not replace the client's earlier write there. Returns
+    /// whether it has.
+    fn keep_with_earlier_write(&mut self, routes: &RoutingTable, node: &RouteNode) -> bool {
+        let zone = routes.zone_for(self.keyspace);
+        let must_stay = node.zone != zone
+            && self.scope == RoutingScope::AnyZone
+            && self
+                .inner
+                .own_writes
+                .must_stay_in(self.keyspace, zone, &mut self.operation);
+        if must_stay {
+            self.scope = RoutingScope::AnyZoneIfSync;
+        }
+        must_stay
     }
 
     /// Keeps a proxied write in the zone that may have applied it. A fault of the load balancer makes all nodes of a

@@ -292,5 +292,6 @@ fn build_delete(key: Bytes, options: &WriteOptions, tokens: &RequestTokens) -> w
         op_id: options.op_id.map(OpId::to_wire),
         session: tokens.token.as_bytes().clone(),
         expected: intent.expected,
+        earlier_writes: Vec::new(),
     }
 }

@@ -29,6 +29,7 @@ pub(crate) struct RouteNode {
     is_witness: bool,
 }
 
+#[expect(clippy::struct_excessive_bools, reason = "independent properties")]
 struct KeyspaceRoutes {
     /// The zones that store the keyspace. Empty if the topology does not name them.
     zones: Vec<String>,
@@ -39,6 +40,8 @@ struct KeyspaceRoutes {
     /// Whether each shard is one Raft group across zones. If so, no node of a partitioned zone can
     /// reach a quorum.
     spans_zones: bool,
+    /// Whether several zones accept writes without seeing each other's.
+    has_concurrent_zones: bool,
     /// For each shard, the index of its leader in `RoutingTable::nodes`, or [`UNKNOWN_LEADER`].
     leaders: Vec<AtomicUsize>,
 }
@@ -114,6 +117,11 @@ impl RoutingTable {
                 shards: keyspace.shards.max(1),
                 has_hash_tags: keyspace.hash_tags,
                 spans_zones: keyspace.mode == "sync",
+                has_concurrent_zones: keyspace.mode == "async"
+                    && keyspace
+                        .policy
+                        .as_ref()
+                        .is_none_or(|policy| policy.zones.len() != 1),
                 leaders: leaders.collect(),
             };
             (keyspace.name.clone(), routes)
@@ -203,6 +211,13 @@ impl RoutingTable {
     pub(crate) fn spans_zones(&self, keyspace: &str) -> bool {
         let routes = self.keyspaces.get(keyspace);
         routes.is_some_and(|routes| routes.spans_zones)
+    }
+
+    /// Returns whether several zones may accept writes to the keyspace without seeing each other's. One that was
+    /// created after this table may.
+    pub(crate) fn has_concurrent_zones(&self, keyspace: &str) -> bool {
+        let routes = self.keyspaces.get(keyspace);
+        routes.is_none_or(|routes| routes.has_concurrent_zones)
     }
 
     /// Records `node` as the leader of a shard. Nodes outside the keyspace's local zone are ignored.

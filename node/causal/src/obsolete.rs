@@ -3,6 +3,7 @@
 //! A zone removes them with an ordinary write. If each zone only dropped them, the result would depend on
 //! the order in which the writes arrive.
 
+use crate::version_grouping::is_retry;
 use crate::{CausalContext, Content, CounterState, Sibling, SiblingSet};
 
 impl SiblingSet {
@@ -21,10 +22,21 @@ impl SiblingSet {
         }
 
         let without = CounterState::from_siblings(resets());
-        let adds_nothing = |counter: &&Sibling| {
+        let adding_nothing = self.siblings().iter().filter(|counter| {
             matches!(counter.content, Content::Counter(_))
                 && CounterState::from_siblings(resets().chain([*counter])) == without
+        });
+        Sibling::context_of(adding_nothing)
+    }
+
+    /// Returns a context that covers the other attempts of the operations that `replaced` covers. A client whose zone
+    /// fails during a put repeats it in another, and never learns the dot of the first attempt.
+    pub fn other_attempts(&self, replaced: &CausalContext) -> CausalContext {
+        let is_replaced = |one: &&Sibling| replaced.covers(one.dot);
+        let is_repeated = |one: &&Sibling| {
+            let mut attempts = self.siblings().iter().filter(is_replaced);
+            !is_replaced(one) && attempts.any(|other| is_retry(one, other))
         };
-        Sibling::context_of(self.siblings().iter().filter(adds_nothing))
+        Sibling::context_of(self.siblings().iter().filter(is_repeated))
     }
 }

@@ -170,7 +170,7 @@ impl SiblingDedup {
 }
 
 /// Returns whether two siblings are attempts of the same operation.
-fn is_retry(a: &Sibling, b: &Sibling) -> bool {
+pub(crate) fn is_retry(a: &Sibling, b: &Sibling) -> bool {
     let same = a.content.has_same_value(&b.content) || a.is_expired() || b.is_expired();
     a.op_id.is_some() && a.op_id == b.op_id && same
 }

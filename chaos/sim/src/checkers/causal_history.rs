@@ -204,6 +204,8 @@ fn fill_replaced(history: &OperationHistory, dots: &[Dot], writes: &mut [KeyWrit
             | WriteIntent::Overwrite
             | WriteIntent::IfAbsent
             | WriteIntent::IfWithin(_)
+            | WriteIntent::BlindAfter(_)
+            | WriteIntent::OverwriteAfter(_)
             | WriteIntent::IfValue(_) => from_receipt.clone(),
         };
         if let Some(replaced) = &mut replaced {
@@ -347,6 +349,9 @@ pub(super) fn describe_action(action: &ClientAction) -> String {
                 WriteIntent::IfAbsent => "if-absent".to_string(),
                 WriteIntent::IfValue(_) => "if-value".to_string(),
                 WriteIntent::IfWithin(_) => "if-within".to_string(),
+                WriteIntent::BlindAfter(_) | WriteIntent::OverwriteAfter(_) => {
+                    "after-failover".to_string()
+                }
                 WriteIntent::IfContext(context) => {
                     format!("if-context {}", format_context(context))
                 }

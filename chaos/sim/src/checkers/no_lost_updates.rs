@@ -31,7 +31,11 @@ fn check_blind(key: &KeyHistory<'_>, write: &KeyWrite<'_>) -> CheckerResult {
         WriteIntent::Blind if *write.content == Content::Tombstone => return Ok(()),
         WriteIntent::Blind | WriteIntent::IfValue(_) | WriteIntent::IfWithin(_) => 1,
         WriteIntent::IfAbsent => 0,
-        WriteIntent::Context(_) | WriteIntent::Overwrite | WriteIntent::IfContext(_) => {
+        WriteIntent::Context(_)
+        | WriteIntent::Overwrite
+        | WriteIntent::IfContext(_)
+        | WriteIntent::BlindAfter(_)
+        | WriteIntent::OverwriteAfter(_) => {
             return Ok(());
         }
     };

@@ -51,7 +51,7 @@ pub struct ModesArgs {
 /// the experiment could not be run.
 pub fn main(args: &ModesArgs) -> ExitCode {
     match run_in_temp_dir("modes", ClientThreads::PerCpu, async |dir| {
-        run_in_dir(args, dir).await
+        Box::pin(run_in_dir(args, dir)).await
     }) {
         Ok(violations) if violations.is_empty() => ExitCode::SUCCESS,
         Ok(violations) => {

@@ -36,6 +36,11 @@ pub enum WriteIntent {
     IfValue(Bytes),
     /// Like `Blind`, for increments. Writes only if each sum lies within its bounds. Requires feature level `MULTI_SITE`.
     IfWithin(Vec<SumBounds>),
+    /// Like `Blind`, but also replaces the versions that the context covers: the writer's own, from before it failed over to
+    /// this zone. Requires feature level `SAFE_DEFAULTS`.
+    BlindAfter(CausalContext),
+    /// Like `Overwrite`, with the same addition.
+    OverwriteAfter(CausalContext),
 }
 
 /// The range in which the result of an increment must lie.
@@ -63,7 +68,11 @@ impl WriteIntent {
     /// key's state.
     pub const fn is_conditional(&self) -> bool {
         match self {
-            Self::Blind | Self::Context(_) | Self::Overwrite => false,
+            Self::Blind
+            | Self::Context(_)
+            | Self::Overwrite
+            | Self::BlindAfter(_)
+            | Self::OverwriteAfter(_) => false,
             Self::IfAbsent | Self::IfContext(_) | Self::IfValue(_) | Self::IfWithin(_) => true,
         }
     }

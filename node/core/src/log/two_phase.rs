@@ -137,9 +137,10 @@ impl TransactionAction {
                 ..
             } => {
                 let intent = match intent {
-                    WriteIntent::Context(context) | WriteIntent::IfContext(context) => {
-                        context_bytes(context)
-                    }
+                    WriteIntent::Context(context)
+                    | WriteIntent::IfContext(context)
+                    | WriteIntent::BlindAfter(context)
+                    | WriteIntent::OverwriteAfter(context) => context_bytes(context),
                     WriteIntent::IfValue(value) => value.len(),
                     WriteIntent::IfWithin(bounds) => {
                         crate::api::write::SumBounds::encoded_bytes(bounds)

@@ -167,8 +167,10 @@ fn fits_in_place(stored: &SiblingSet, content: &Content, intent: &WriteIntent) -
         WriteIntent::Context(context) | WriteIntent::IfContext(context) => {
             context.covers(sibling.dot)
         }
-        WriteIntent::Overwrite => true,
-        WriteIntent::Blind | WriteIntent::IfWithin(_) => stored.siblings().len() == 1,
+        WriteIntent::Overwrite | WriteIntent::OverwriteAfter(_) => true,
+        WriteIntent::Blind | WriteIntent::BlindAfter(_) | WriteIntent::IfWithin(_) => {
+            stored.siblings().len() == 1
+        }
         WriteIntent::IfAbsent | WriteIntent::IfValue(_) => false,
     };
     let live = stored.siblings().iter().filter(|sibling| sibling.is_live());

@@ -129,6 +129,19 @@ impl Applier<'_, '_, '_> {
         if let WriteIntent::IfWithin(bounds) = intent {
             return self.plan_bounded_write(key, state, bounds, content);
         }
+        if let WriteIntent::BlindAfter(earlier) | WriteIntent::OverwriteAfter(earlier) = intent {
+            let is_blind = matches!(intent, WriteIntent::BlindAfter(_));
+            let intent = if is_blind {
+                WriteIntent::Blind
+            } else {
+                WriteIntent::Overwrite
+            };
+            let mut planned = self.plan_write(key, state, &intent, content)?;
+            if let Ok(replaced) = &mut planned {
+                replaced.join(earlier);
+            }
+            return Ok(planned);
+        }
         if needs_value(intent, content) {
             self.require_values(state)?;
         }
@@ -276,10 +289,13 @@ impl Applier<'_, '_, '_> {
             {
                 ReplaceMode::All
             }
-            WriteIntent::Blind | WriteIntent::IfWithin(_) => ReplaceMode::Newest,
-            WriteIntent::Overwrite | WriteIntent::IfAbsent | WriteIntent::IfValue(_) => {
-                ReplaceMode::All
+            WriteIntent::Blind | WriteIntent::BlindAfter(_) | WriteIntent::IfWithin(_) => {
+                ReplaceMode::Newest
             }
+            WriteIntent::Overwrite
+            | WriteIntent::OverwriteAfter(_)
+            | WriteIntent::IfAbsent
+            | WriteIntent::IfValue(_) => ReplaceMode::All,
             WriteIntent::Context(context) | WriteIntent::IfContext(context) => {
                 ReplaceMode::Exactly(context.clone())
             }
@@ -424,7 +440,11 @@ pub(super) fn condition_holds(
     meta: &crate::store::meta::ShardMeta,
 ) -> bool {
     match intent {
-        WriteIntent::Blind | WriteIntent::Context(_) | WriteIntent::Overwrite => true,
+        WriteIntent::Blind
+        | WriteIntent::Context(_)
+        | WriteIntent::Overwrite
+        | WriteIntent::BlindAfter(_)
+        | WriteIntent::OverwriteAfter(_) => true,
         // `plan_write` checks the bounds.
         WriteIntent::IfWithin(_) => true,
         WriteIntent::IfAbsent => !set.has_live(),

@@ -49,7 +49,9 @@ impl RequestScope<'_> {
     pub(super) fn read_keys<'t>(&self, comparisons: &'t [TransactionComparison]) -> ReadKeys<'t> {
         let mut read = ReadKeys::default();
         if self.has_independent_logs() {
-            comparisons.iter().for_each(|one| read.add(one));
+            for one in comparisons {
+                read.add(one);
+            }
         }
         read
     }
@@ -74,7 +76,10 @@ impl RequestScope<'_> {
             WriteIntent::Context(_) => true,
             WriteIntent::IfContext(_) | WriteIntent::IfValue(_) => self.has_independent_logs(),
             WriteIntent::Blind | WriteIntent::Overwrite => is_read,
-            WriteIntent::IfAbsent | WriteIntent::IfWithin(_) => false,
+            WriteIntent::IfAbsent
+            | WriteIntent::IfWithin(_)
+            | WriteIntent::BlindAfter(_)
+            | WriteIntent::OverwriteAfter(_) => false,
         };
         if !is_derived || self.catalog.level < FeatureLevel::SAFE_DEFAULTS {
             return;

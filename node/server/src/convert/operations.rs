@@ -3,16 +3,18 @@
 
 use az::SaturatingAs;
 use bytes::Bytes;
-use meridian_causal::{Content, OpId};
+use meridian_causal::{CausalContext, Content, OpId};
+use meridian_core::Error;
 use meridian_core::api::map_validation::check_unreserved;
 use meridian_core::api::request::{
     Query, Read, ReadLevel, Request, ShardRequest, Write, WriteKind,
 };
 use meridian_core::api::write::WriteIntent;
 use meridian_core::catalog::Mode;
+use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_core::catalog::users::Permission;
 use meridian_core::ids::ShardId;
-use meridian_core::limits::{KEY_SIZE_BYTES_MAX, VALUE_SIZE_BYTES_MAX};
+use meridian_core::limits::{KEY_SIZE_BYTES_MAX, VALUE_SIZE_BYTES_MAX, ZONES_MAX};
 use meridian_proto::kv::v1 as kv;
 
 use super::request_scope::{PreparedRequest, RequestScope};
@@ -184,6 +186,7 @@ impl RequestScope<'_> {
                 op_id: put.op_id,
                 session: put.session,
                 expected: put.expected,
+                earlier_writes: put.earlier_writes,
                 merges_if_equal: put.merges_if_equal,
                 expires_at_ms,
             },
@@ -211,6 +214,7 @@ impl RequestScope<'_> {
                 op_id: delete.op_id,
                 session: delete.session,
                 expected: delete.expected,
+                earlier_writes: delete.earlier_writes,
                 ..WriteArgs::default()
             },
             new_id,
@@ -273,6 +277,7 @@ impl RequestScope<'_> {
             op_id: change.op_id,
             session: change.session,
             expected: change.expected,
+            earlier_writes: Vec::new(),
             merges_if_equal: change.merges_if_equal,
             expires_at_ms: self.resolve_expiry(change.expires_at_ms, change.ttl_ms),
         };
@@ -320,6 +325,7 @@ impl RequestScope<'_> {
             self.mark_derived(&mut args.content, &intent, false);
         }
 
+        let intent = self.after_earlier_writes(&args.key, intent, &args.earlier_writes)?;
         let write = Write {
             keyspace: self.keyspace.id,
             key: args.key.clone(),
@@ -340,6 +346,42 @@ impl RequestScope<'_> {
             action_keys: None,
             member_ops: Vec::new(),
             authorized,
+        })
+    }
+
+    /// Extends an unconditional `intent` to the client's writes in other zones, whose contexts are `tokens`.
+    fn after_earlier_writes(
+        &self,
+        key: &[u8],
+        intent: WriteIntent,
+        tokens: &[Bytes],
+    ) -> Result<WriteIntent, ApiError> {
+        if tokens.is_empty() || self.catalog.level < FeatureLevel::SAFE_DEFAULTS {
+            return Ok(intent);
+        }
+        if tokens.len() > ZONES_MAX {
+            let what = "the number of `earlier_writes`";
+            return Err(ApiError::from_core(Error::too_large(
+                what,
+                tokens.len(),
+                ZONES_MAX,
+            )));
+        }
+
+        // A client cannot know that the keyspace was deleted or restored since, which invalidates its tokens.
+        let mut earlier = CausalContext::new();
+        for context in tokens
+            .iter()
+            .flat_map(|token| self.open_context(key, token))
+        {
+            earlier.join(&context);
+        }
+        Ok(if intent == WriteIntent::Blind {
+            WriteIntent::BlindAfter(earlier)
+        } else if intent == WriteIntent::Overwrite {
+            WriteIntent::OverwriteAfter(earlier)
+        } else {
+            intent
         })
     }
 
@@ -435,6 +477,7 @@ struct WriteArgs {
     session: Bytes,
     expected: Bytes,
     merges_if_equal: bool,
+    earlier_writes: Vec<Bytes>,
     expires_at_ms: Option<u64>,
 }
 
@@ -450,6 +493,7 @@ impl Default for WriteArgs {
             session: Bytes::new(),
             expected: Bytes::new(),
             merges_if_equal: false,
+            earlier_writes: Vec::new(),
             expires_at_ms: None,
         }
     }

@@ -123,9 +123,10 @@ fn content_bytes(content: &Content) -> usize {
 impl WriteOp {
     fn variable_bytes(&self) -> usize {
         let context = match &self.intent {
-            WriteIntent::Context(context) | WriteIntent::IfContext(context) => {
-                context_bytes(context)
-            }
+            WriteIntent::Context(context)
+            | WriteIntent::IfContext(context)
+            | WriteIntent::BlindAfter(context)
+            | WriteIntent::OverwriteAfter(context) => context_bytes(context),
             WriteIntent::IfValue(value) => value.len(),
             WriteIntent::IfWithin(bounds) => crate::api::write::SumBounds::encoded_bytes(bounds),
             WriteIntent::Blind | WriteIntent::Overwrite | WriteIntent::IfAbsent => 0,

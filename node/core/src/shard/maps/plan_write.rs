@@ -142,6 +142,8 @@ impl Applier<'_, '_, '_> {
             | WriteIntent::IfAbsent
             | WriteIntent::IfContext(_)
             | WriteIntent::IfWithin(_)
+            | WriteIntent::BlindAfter(_)
+            | WriteIntent::OverwriteAfter(_)
             | WriteIntent::IfValue(_) => logical.read_context(),
         };
         if content.fields().is_some() {

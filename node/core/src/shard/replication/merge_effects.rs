@@ -3,7 +3,7 @@
 
 use az::SaturatingAs;
 use bytes::Bytes;
-use meridian_causal::{Content, Dot, Incarnation, SiblingSet, Subkey, parent_key};
+use meridian_causal::{CausalContext, Content, Dot, Incarnation, SiblingSet, Subkey, parent_key};
 
 use crate::api::write::Effect;
 use crate::catalog::feature_level::FeatureLevel;
@@ -82,11 +82,12 @@ impl Applier<'_, '_, '_> {
         };
         let recovered_key =
             (!is_known && self.meta.promotion_base.is_some()).then(|| effect.key.clone());
-        let contested_key =
-            is_concurrent_with_counter(&state.set, &effect).then(|| effect.key.clone());
+        let attempts = deleted_attempts(&state.set, &effect);
+        let is_contested = !attempts.is_empty() || is_concurrent_with_counter(&state.set, &effect);
+        let contested_key = is_contested.then(|| effect.key.clone());
         let context = self.apply_effect(dot, effect, state)?;
         if let Some(key) = contested_key {
-            self.remove_cancelled_counters(&key)?;
+            self.remove_obsolete(&key, attempts)?;
         }
         if let Some(key) = recovered_key {
             self.list_recovered_writes(&key, &[dot])?;
@@ -104,17 +105,18 @@ impl Applier<'_, '_, '_> {
         Ok(())
     }
 
-    /// Every zone that sees both the counter and its reset does this, so one that cannot write now may skip it.
-    fn remove_cancelled_counters(&mut self, key: &Bytes) -> Result<(), Error> {
+    /// Removes the versions in `obsolete`, and the counters that are cancelled completely. Every zone that finds them
+    /// does so, and one that cannot write now leaves it to the others.
+    fn remove_obsolete(&mut self, key: &Bytes, mut obsolete: CausalContext) -> Result<(), Error> {
         if self.meta.feature_level < FeatureLevel::SAFE_DEFAULTS || !self.can_write_key(key) {
             return Ok(());
         }
         let state = self.load_key(key)?;
-        let cancelled = state.set.cancelled_counters();
-        if cancelled.is_empty() {
+        obsolete.join(&state.set.cancelled_counters());
+        if obsolete.is_empty() {
             return Ok(());
         }
-        self.remove_versions(key, cancelled, state)
+        self.remove_versions(key, obsolete, state)
     }
 
     fn request_rewind(&mut self, incarnation: Incarnation) {
@@ -130,4 +132,14 @@ fn is_concurrent_with_counter(set: &SiblingSet, effect: &Effect) -> bool {
     set.siblings().iter().any(|one| {
         is_counter(&one.content) != is_counter(&effect.content) && !effect.replaced.covers(one.dot)
     })
+}
+
+/// Returns the other attempts of the operations that `effect` deletes. After a put, they remain as a conflict: a third
+/// zone could receive their removal before that put, and would find the key absent.
+fn deleted_attempts(set: &SiblingSet, effect: &Effect) -> CausalContext {
+    if effect.content == Content::Tombstone && set.siblings().len() > 1 {
+        set.other_attempts(&effect.replaced)
+    } else {
+        CausalContext::new()
+    }
 }

@@ -184,3 +184,31 @@ fn increment_before_a_ttl_change_survives_a_concurrent_delete() {
     let remaining = after_concurrent_ttl_change(ConflictPolicy::Siblings, 2, Content::Tombstone);
     assert_eq!(remaining, ["2"]);
 }
+
+#[test]
+fn write_after_a_failover_replaces_only_the_writers_earlier_version() {
+    for (content, expected) in [(Content::Tombstone, "-"), (value("guest"), "guest")] {
+        let mut zones = zones();
+        let (_, earlier) = zones[0].put("k", "admin");
+        zones[1].write_ok("k", content, WriteIntent::BlindAfter(earlier));
+        assert_eq!(settled(&mut zones), [expected]);
+    }
+
+    let mut zones = zones();
+    let (_, earlier) = zones[0].put("k", "admin");
+    zones[0].put("k", "of another client");
+    zones[1].write_ok("k", value("guest"), WriteIntent::BlindAfter(earlier));
+    assert_eq!(settled(&mut zones), ["of another client", "guest"]);
+}
+
+#[test]
+fn delete_also_removes_the_attempt_that_a_failed_zone_has_applied() {
+    let mut zones = zones();
+    let op_id = zones[0].new_op_id();
+    for zone in &mut zones {
+        zone.write_with_op_id(op_id, "k", value("admin"), WriteIntent::Blind);
+    }
+    zones[1].delete("k");
+
+    assert_eq!(settled(&mut zones), ["-"]);
+}
