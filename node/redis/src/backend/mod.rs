@@ -12,10 +12,10 @@
 //! | `scan`, `scan_cursors` | operations on all keys of a keyspace; the cursors of `SCAN` |
 //! | `hash_pages` | the pages of `HSCAN`, `SSCAN` and `ZSCAN` |
 //! | `members` | single operations on a set, a sorted set or a list |
-//! | `wait`, `last_write` | `WAIT`, and the write that it refers to |
+//! | `wait`, `awaited_writes` | `WAIT`, and the writes that it refers to |
 
+pub(super) mod awaited_writes;
 mod hash_pages;
-pub(super) mod last_write;
 mod members;
 mod memory_budget;
 mod reorder_buffer;

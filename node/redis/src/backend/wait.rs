@@ -1,9 +1,9 @@
-//! Implements `WAIT`, which returns the number of other zones that have the connection's last write
+//! Implements `WAIT`, which returns the number of other zones that have all writes of the connection
 //! on disk.
 //!
 //! A single write is resent with the same op id and a write level that requires the requested
 //! number of zones. It takes effect only once, and the response arrives when enough zones have it.
-//! After a transaction, `WAIT` waits for all writes that the local zone has acknowledged in the
+//! After several writes, `WAIT` waits for all writes that the local zone has acknowledged in the
 //! keyspace. So it does for a user who may not read the key.
 
 use std::time::{Duration, Instant};
@@ -15,7 +15,7 @@ use meridian_node_server::service::{CallContext, ShardOp, WireResponse};
 use meridian_proto::kv::v1 as kv;
 
 use super::KeyspaceClient;
-use super::last_write::AwaitedWrite;
+use super::awaited_writes::{AwaitedWrite, DatabaseWrites};
 use crate::protocol::errors;
 use crate::protocol::reply::Reply;
 
@@ -33,22 +33,35 @@ pub(crate) fn parse_timeout(ms: i64) -> Result<Duration, Reply> {
 }
 
 impl KeyspaceClient<'_> {
-    /// Waits until `min_zones` other zones have `write` or until the timeout, and returns the number of
-    /// other zones that have it.
+    /// Waits until `min_zones` other zones have `writes` or until the timeout, and returns the number of
+    /// other zones that have them.
     pub(crate) async fn wait(
         &self,
-        write: Option<&AwaitedWrite>,
+        writes: &DatabaseWrites,
         min_zones: usize,
         timeout: Duration,
     ) -> Result<usize, Reply> {
         let other_zones = self.service.zone_count(self.keyspace).saturating_sub(1);
         // Do not wait for more zones than exist.
         let min_zones = min_zones.min(other_zones);
-        let since_ms = match write {
-            None => return Ok(other_zones),
+        let confirmed = writes
+            .confirmed_zones
+            .unwrap_or(other_zones)
+            .min(other_zones);
+
+        let since_ms = match &writes.unconfirmed {
+            None if confirmed >= min_zones => return Ok(confirmed),
+            None => {
+                let now_ms = self.service.calls.cluster.clock.stamp_ms();
+                let zones = self.wait_for_all_writes(now_ms, min_zones, timeout).await?;
+                return Ok(zones.max(confirmed));
+            }
             Some(AwaitedWrite::Unknown) => return Ok(0),
-            Some(AwaitedWrite::Operation { op, .. }) if self.may_resend(op) => {
-                return self.wait_for_write(op, min_zones, timeout).await;
+            Some(AwaitedWrite::Operation { op, .. })
+                if confirmed >= min_zones && self.may_resend(op) =>
+            {
+                let zones = self.wait_for_write(op, min_zones, timeout).await?;
+                return Ok(zones.min(confirmed));
             }
             Some(AwaitedWrite::Operation { stamp_ms, .. } | AwaitedWrite::Several { stamp_ms }) => {
                 *stamp_ms

@@ -42,7 +42,7 @@ impl RedisSession {
     ) -> Result<Option<Reply>, Reply> {
         let started = Instant::now();
         let result = self.pop_first(blocked).await;
-        let result = result.inspect_err(|error| self.last_write.record_failure(error));
+        let result = result.inspect_err(|error| self.writes.record_failure(error));
         if !result.as_ref().is_err_and(errors::is_transient) {
             self.pop_failure_time = Duration::ZERO;
             return result;

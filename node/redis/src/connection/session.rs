@@ -20,7 +20,7 @@ use super::fast_path_batch::FastPathBatch;
 use super::reply_queue::ReplyQueue;
 use super::{fast_path, key_chunks, range_removal};
 use crate::RedisFrontend;
-use crate::backend::last_write::{AwaitedWrite, LastWrite};
+use crate::backend::awaited_writes::{AwaitedWrite, ConnectionWrites};
 use crate::backend::{KeyspaceClient, OpResult};
 use crate::commands::{
     self, BlockingPop, CommandArgs, CommandFn, CommandHandler, CommandSpec, KeySpec, LocalCommand,
@@ -53,7 +53,7 @@ pub(crate) struct RedisSession {
     pub(crate) database: usize,
     pub(crate) queued: Option<QueuedTransaction>,
     pub(crate) watched: WatchedKeys,
-    pub(crate) last_write: LastWrite,
+    pub(crate) writes: ConnectionWrites,
     pub(crate) replies: Arc<ReplyQueue>,
     pub(super) reply_account: Arc<BufferAccount>,
     /// The client as the usage reports name it.
@@ -101,7 +101,7 @@ impl RedisSession {
             database: 0,
             queued: None,
             watched: WatchedKeys::default(),
-            last_write: LastWrite::default(),
+            writes: ConnectionWrites::default(),
             replies,
             subscriptions: None,
             average_value_bytes: REDIS_REPLIES_BYTES_MAX / 2,
@@ -142,8 +142,8 @@ impl RedisSession {
 
     pub(super) fn record_writes_in(&mut self, databases: Range<usize>) {
         let stamp_ms = self.frontend.service.calls.cluster.clock.stamp_ms();
-        self.last_write
-            .record(databases, AwaitedWrite::Several { stamp_ms });
+        self.writes
+            .record(databases, &AwaitedWrite::Several { stamp_ms });
     }
 
     /// Returns the range that has only the selected database.
@@ -248,14 +248,14 @@ impl RedisSession {
     }
 
     async fn execute_batch(&mut self, batch: FastPathBatch, started: Instant) {
-        let (mut last_write, mut bytes) = (std::mem::take(&mut self.last_write), 0);
+        let (mut writes, mut bytes) = (std::mem::take(&mut self.writes), 0);
         let mut pending = batch.ops.iter().zip(&batch.formats).zip(&batch.names);
         let on_result = |result: OpResult| {
             let Some(((op, format), (name, command_bytes))) = pending.next() else {
                 return;
             };
             if let Some(write) = AwaitedWrite::from_result(op, &result) {
-                last_write.record(self.selected(), write);
+                writes.record(self.selected(), &write);
             }
             let reply = format.to_reply(result);
             if let Reply::Bulk(value) = &reply {
@@ -272,7 +272,7 @@ impl RedisSession {
         self.backend().execute_each(&batch.ops, on_result).await;
         let reads = batch.ops.iter().filter(|op| !op.is_write()).count();
         self.average_value_bytes = bytes.checked_div(reads).unwrap_or(self.average_value_bytes);
-        self.last_write = last_write;
+        self.writes = writes;
     }
 
     /// Executes `command` by its general implementation. `fallback` is the same command as a single
@@ -424,7 +424,7 @@ impl RedisSession {
                 op,
             ))
             .await;
-            let result = result.inspect_err(|error| self.last_write.record_failure(error))?;
+            let result = result.inspect_err(|error| self.writes.record_failure(error))?;
             return Ok(Some(format.to_reply(vec![result])));
         }
         self.queue_or_run(TxnStep::Data { args, keys, run })

@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use super::session::RedisSession;
 use crate::backend::KeyspaceClient;
-use crate::backend::last_write::AwaitedWrite;
+use crate::backend::awaited_writes::AwaitedWrite;
 use crate::backend::scan::KeyListing;
 use crate::backend::wait;
 use crate::commands::{CommandArgs, SiblingCommand, StandaloneCommand, siblings_reply};
@@ -48,13 +48,13 @@ impl RedisSession {
                 check_flush_options(args)?;
                 self.record_writes();
                 let result = self.backend().flush().await;
-                return result.inspect_err(|error| self.last_write.record_failure(error));
+                return result.inspect_err(|error| self.writes.record_failure(error));
             }
             StandaloneCommand::Flushall => {
                 check_flush_options(args)?;
                 self.record_writes_in(0..self.frontend.databases.len());
                 let result = self.flush_all().await;
-                result.inspect_err(|error| self.last_write.record_failure(error))?;
+                result.inspect_err(|error| self.writes.record_failure(error))?;
             }
             StandaloneCommand::Wait => {
                 let min_zones = usize::try_from(arguments::parse_integer(arg(1))?).unwrap_or(0);
@@ -72,26 +72,19 @@ impl RedisSession {
         Ok(Reply::OK)
     }
 
-    /// Returns the number of other zones that have the last write, in every database that it has changed.
+    /// Returns the number of other zones that have all writes of this connection.
     async fn wait(&mut self, min_zones: usize, timeout: Duration) -> Result<usize, Reply> {
-        let (deadline, write) = (Instant::now() + timeout, self.last_write.write());
-        let databases = write.map_or_else(|| self.selected(), |_| self.last_write.databases());
-
-        let (mut fewest, mut is_confirmed) = (None, true);
-        for database in databases {
+        let (deadline, mut fewest) = (Instant::now() + timeout, None);
+        for (database, writes) in self.writes.awaited(self.selected().start) {
             let backend = self.backend_of(database);
-            let Some(other_zones) = backend.service.zone_count(backend.keyspace).checked_sub(1)
-            else {
+            if backend.service.zone_count(backend.keyspace) == 0 {
                 continue;
-            };
-            let time_left = deadline.saturating_duration_since(Instant::now());
-            let zones = backend.wait(write, min_zones, time_left).await?;
-            is_confirmed &= zones >= min_zones.min(other_zones).max(1);
-            fewest = Some(zones.min(fewest.unwrap_or(zones)));
-        }
+            }
 
-        if is_confirmed && fewest.is_some() {
-            self.last_write.confirm();
+            let time_left = deadline.saturating_duration_since(Instant::now());
+            let zones = backend.wait(&writes, min_zones, time_left).await?;
+            self.writes.confirm(database, zones);
+            fewest = Some(zones.min(fewest.unwrap_or(zones)));
         }
         Ok(fewest.unwrap_or(0))
     }
@@ -110,7 +103,7 @@ impl RedisSession {
         let result = backend.execute_one(op.clone()).await;
 
         if let Some(write) = AwaitedWrite::from_result(&op, &result) {
-            self.last_write.record(self.selected(), write);
+            self.writes.record(self.selected(), &write);
         }
         Ok(siblings_reply(result))
     }

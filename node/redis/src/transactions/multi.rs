@@ -76,7 +76,7 @@ impl RedisSession {
         let (backend, steps) = (self.backend(), steps.into());
         let outcome = backend.run_transaction(&steps, watched, self.protocol, &self.frontend);
         let outcome = Box::pin(outcome).await;
-        let outcome = outcome.inspect_err(|error| self.last_write.record_failure(error))?;
+        let outcome = outcome.inspect_err(|error| self.writes.record_failure(error))?;
         send_messages(&self.backend(), &outcome.published.concat()).await;
 
         if outcome.has_written {

@@ -1,7 +1,8 @@
-//! Remembers the last write of a connection, which `WAIT` refers to.
+//! Remembers the writes of a connection, which `WAIT` refers to.
 //!
-//! Invariant: after a command that may have written, `WAIT` never refers only to an earlier one.
+//! Invariant: `WAIT` counts a zone only if it has every acknowledged write of the connection, in every database.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 use meridian_node_server::service::{ShardOp, WireResponse};
@@ -24,6 +25,13 @@ pub(crate) enum AwaitedWrite {
 }
 
 impl AwaitedWrite {
+    pub(super) const fn stamp_ms(&self) -> Option<u64> {
+        match self {
+            Self::Operation { stamp_ms, .. } | Self::Several { stamp_ms } => Some(*stamp_ms),
+            Self::Unknown => None,
+        }
+    }
+
     /// Returns the write that `op` performed according to `result`, or `None` if it wrote nothing.
     pub(crate) fn from_result(op: &ShardOp, result: &OpResult) -> Option<Self> {
         let several = |op_id: Option<&kv::OpId>| {
@@ -53,51 +61,56 @@ impl AwaitedWrite {
     }
 }
 
-/// The last write of a connection.
-#[derive(Debug, Default)]
-pub(crate) struct LastWrite {
-    write: Option<AwaitedWrite>,
-    /// The databases that it has written to.
-    databases: Range<usize>,
-    /// The timestamp of the first transaction in those databases that no `WAIT` has confirmed. The wait for
-    /// it covers the later writes too.
-    unconfirmed_ms: Option<u64>,
+/// The writes of a connection to one database.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct DatabaseWrites {
+    /// The writes that no `WAIT` has found in another zone.
+    pub(crate) unconfirmed: Option<AwaitedWrite>,
+    /// The number of other zones that are known to have all earlier writes, if there are any.
+    pub(crate) confirmed_zones: Option<usize>,
 }
 
-impl LastWrite {
-    pub(crate) fn record(&mut self, databases: Range<usize>, write: AwaitedWrite) {
-        if databases != self.databases {
-            (self.databases, self.unconfirmed_ms) = (databases, None);
-        }
-        if let AwaitedWrite::Several { stamp_ms } = write {
-            self.unconfirmed_ms.get_or_insert(stamp_ms);
-        }
+/// The writes of a connection.
+#[derive(Debug, Default)]
+pub(crate) struct ConnectionWrites {
+    databases: BTreeMap<usize, DatabaseWrites>,
+    /// Whether the last write may still be applied.
+    is_last_unknown: bool,
+}
 
-        self.write = Some(match (write, self.unconfirmed_ms) {
-            (AwaitedWrite::Unknown, _) => AwaitedWrite::Unknown,
-            (_, Some(stamp_ms)) => AwaitedWrite::Several { stamp_ms },
-            (write, None) => write,
-        });
+impl ConnectionWrites {
+    pub(crate) fn record(&mut self, databases: Range<usize>, write: &AwaitedWrite) {
+        self.is_last_unknown = matches!(write, AwaitedWrite::Unknown);
+        for database in databases.filter(|_| !self.is_last_unknown) {
+            let unconfirmed = &mut self.databases.entry(database).or_default().unconfirmed;
+            let since_ms = unconfirmed.as_ref().and_then(AwaitedWrite::stamp_ms);
+            let several = since_ms.map(|stamp_ms| AwaitedWrite::Several { stamp_ms });
+            *unconfirmed = Some(several.unwrap_or_else(|| write.clone()));
+        }
     }
 
     /// Records a command that has failed with `error`.
     pub(crate) fn record_failure(&mut self, error: &Reply) {
-        if errors::is_unknown(error) {
-            self.write = Some(AwaitedWrite::Unknown);
+        self.is_last_unknown |= errors::is_unknown(error);
+    }
+
+    /// Records that a `WAIT` has found all writes to `database` in this many other zones.
+    pub(crate) fn confirm(&mut self, database: usize, zones: usize) {
+        if let Some(writes) = self.databases.get_mut(&database).filter(|_| zones > 0) {
+            (writes.unconfirmed, writes.confirmed_zones) = (None, Some(zones));
         }
     }
 
-    /// Records that a `WAIT` has found the write in enough zones.
-    pub(crate) const fn confirm(&mut self) {
-        self.unconfirmed_ms = None;
-    }
-
-    pub(crate) const fn write(&self) -> Option<&AwaitedWrite> {
-        self.write.as_ref()
-    }
-
-    pub(crate) fn databases(&self) -> Range<usize> {
-        self.databases.clone()
+    /// Returns the writes to each database that `WAIT` must ask about. Without any, that is the `selected` one.
+    pub(crate) fn awaited(&self, selected: usize) -> Vec<(usize, DatabaseWrites)> {
+        if self.is_last_unknown || self.databases.is_empty() {
+            let writes = DatabaseWrites {
+                unconfirmed: self.is_last_unknown.then_some(AwaitedWrite::Unknown),
+                confirmed_zones: None,
+            };
+            return vec![(selected, writes)];
+        }
+        self.databases.clone().into_iter().collect()
     }
 }
 
@@ -169,20 +182,44 @@ mod tests {
         ));
     }
 
-    #[test]
-    fn unconfirmed_transaction_is_awaited_with_later_writes_of_its_database() {
-        let mut last = LastWrite::default();
-        last.record(0..1, AwaitedWrite::Several { stamp_ms: 3 });
-        last.record_failure(&Reply::error("UNKNOWN lost"));
-        assert!(matches!(last.write(), Some(AwaitedWrite::Unknown)));
+    fn unconfirmed(writes: &ConnectionWrites) -> Vec<Option<AwaitedWrite>> {
+        let awaited = writes.awaited(0).into_iter();
+        awaited.map(|(_, writes)| writes.unconfirmed).collect()
+    }
 
-        last.record(0..1, written());
+    #[test]
+    fn earlier_writes_of_every_database_are_awaited_until_they_are_confirmed() {
+        let mut writes = ConnectionWrites::default();
+        for database in [0, 0, 1] {
+            writes.record(database..database + 1, &written());
+        }
+        writes.confirm(0, 0);
         assert!(matches!(
-            last.write(),
-            Some(AwaitedWrite::Several { stamp_ms: 3 })
+            unconfirmed(&writes)[..],
+            [
+                Some(AwaitedWrite::Several { stamp_ms: 7 }),
+                Some(AwaitedWrite::Operation { .. })
+            ]
         ));
 
-        last.record(1..2, written());
-        assert!(matches!(last.write(), Some(AwaitedWrite::Operation { .. })));
+        writes.confirm(0, 1);
+        assert!(matches!(unconfirmed(&writes)[..], [None, Some(_)]));
+    }
+
+    #[test]
+    fn write_with_an_unknown_outcome_hides_the_earlier_ones_only_until_the_next() {
+        let mut writes = ConnectionWrites::default();
+        writes.record(0..1, &AwaitedWrite::Several { stamp_ms: 3 });
+        writes.record_failure(&Reply::error("UNKNOWN lost"));
+        assert!(matches!(
+            unconfirmed(&writes)[..],
+            [Some(AwaitedWrite::Unknown)]
+        ));
+
+        writes.record(0..1, &written());
+        assert!(matches!(
+            unconfirmed(&writes)[..],
+            [Some(AwaitedWrite::Several { stamp_ms: 3 })]
+        ));
     }
 }
