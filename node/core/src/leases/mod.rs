@@ -11,19 +11,23 @@
 //! * a request that waits for a lease is proposed only when the lease is free and no earlier
 //!   request waits for it.
 //!
-//! `attached_key_checks` handles keys that are attached to leases of other shards. `grace_period`
-//! handles leases that were granted on a disk that has been lost.
+//! `requests::lease_checks` handles keys that are attached to leases of other shards.
+//! `grace_period` handles leases that were granted on a disk that has been lost.
 
-mod attached_key_checks;
 mod grace_period;
 
 use bytes::Bytes;
 
 use crate::api::lease::LeaseAcquire;
+use crate::api::request::Response;
 use crate::core::Core;
+use crate::error::Error;
 use crate::ids::GroupId;
 use crate::leader::leases::requests::propose_acquire;
+use crate::node_context::NodeContext;
+use crate::reads;
 use crate::tracker::RoutedRequest;
+use crate::tracker::wait_reason::LeaseCheck;
 
 impl Core {
     /// Handles a lease acquisition at the leader of the lease's shard.
@@ -101,5 +105,15 @@ impl Core {
         for check in checks {
             self.send_lease_check(check);
         }
+    }
+}
+
+impl NodeContext {
+    /// Serves a query of whether leases have ended, when the shard that stores them is on this
+    /// core. That shard's read index must have been applied.
+    pub(crate) fn serve_lease_check(&self, check: &LeaseCheck) -> Result<Response, Error> {
+        let keyspace = check.home.keyspace;
+        let sharding = self.sharding(keyspace);
+        reads::serve(&*self.engine, keyspace, sharding, &check.query()).map(Response::Read)
     }
 }

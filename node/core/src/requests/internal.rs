@@ -18,7 +18,6 @@ use crate::consensus::Proposer;
 use crate::core::Core;
 use crate::error::Error;
 use crate::ids::{GroupId, NodeId, RequestId};
-use crate::leader::leases::attached_keys::handle_check_response;
 use crate::leader::txn_decisions::handle_inquiry_response;
 use crate::limits::PREPARE_MS_MAX;
 use crate::log::command::Op;
@@ -333,11 +332,7 @@ impl Core {
                 let stale = self.error_for_unresolved_wait(&waiter);
                 self.tracker.respond(waiter.origin, Err(stale));
             }
-            WaitReason::LeaseCheck(check) => {
-                self.with_proposer(check.requester, |proposer, _, _| {
-                    handle_check_response(proposer, *check, result);
-                });
-            }
+            WaitReason::LeaseCheck(check) => self.complete_lease_check(*check, result),
             WaitReason::Write(..)
             | WaitReason::ZoneAcks(_)
             | WaitReason::Read(..)

@@ -8,6 +8,7 @@ mod backups;
 mod control;
 mod damaged_reads;
 mod internal;
+mod lease_checks;
 mod put_fast_path;
 pub(crate) mod reservations;
 pub(crate) mod respond;

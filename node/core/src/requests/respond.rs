@@ -16,7 +16,6 @@ use crate::consensus::Group;
 use crate::core::Core;
 use crate::error::Error;
 use crate::ids::{GroupId, KeyspaceId, NodeId, RequestId, ShardId};
-use crate::leader::leases::attached_keys::handle_check_response;
 use crate::leader::txn_decisions::find_verdict;
 use crate::log::command::WriteOutcome;
 use crate::store::record_cache::CachedReader;
@@ -91,10 +90,7 @@ impl Core {
             }
             WaitReason::LeaseCheck(check) => {
                 let result = self.node.serve_lease_check(&check);
-                self.with_proposer(check.requester, |proposer, _, _| {
-                    handle_check_response(proposer, *check, result);
-                });
-                return;
+                return self.complete_lease_check(*check, result);
             }
             WaitReason::StalenessProbe(_) => replica
                 .staleness

@@ -314,22 +314,20 @@ impl Core {
     fn handle_shard_request(&mut self, routed: RoutedRequest, request: ShardRequest) {
         let id = routed.group;
         match request {
-            ShardRequest::Write(write, kind) => {
-                self.with_proposer(id, |proposer, node, tracker| match kind {
-                    WriteKind::Plain => {
-                        validate_write::propose_write(proposer, node, tracker, &routed, write, 1);
-                    }
-                    WriteKind::Zones(zones) => {
-                        zone_acks::propose_write_with_level(
-                            proposer, node, tracker, &routed, write, zones,
-                        );
-                    }
-                    WriteKind::Leased(lease) => {
-                        validate_write::propose_leased_write(
-                            proposer, node, tracker, &routed, lease, write,
-                        );
-                    }
+            ShardRequest::Write(write, WriteKind::Plain) => {
+                self.with_proposer(id, |proposer, node, tracker| {
+                    validate_write::propose_write(proposer, node, tracker, &routed, write, 1);
                 });
+            }
+            ShardRequest::Write(write, WriteKind::Zones(zones)) => {
+                self.with_proposer(id, |proposer, node, tracker| {
+                    zone_acks::propose_write_with_level(
+                        proposer, node, tracker, &routed, write, zones,
+                    );
+                });
+            }
+            ShardRequest::Write(write, WriteKind::Leased(lease)) => {
+                self.handle_leased_put(&routed, lease, write)
             }
             ShardRequest::Read(read) => self.read_at_leader(&routed, read),
             ShardRequest::Transact(transaction, zones) => {

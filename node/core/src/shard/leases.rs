@@ -207,9 +207,12 @@ impl Applier<'_, '_, '_> {
     ) -> Result<(), Error> {
         let previous = self.retry_outcome(op.op_id, &op.key, &op.content)?;
         let is_rejected = previous.is_none()
-            && is_local_lease
             && !self.meta.is_sealed()
-            && !is_active(self.work, self.prefix, lease)?;
+            && if is_local_lease {
+                !is_active(self.work, self.prefix, lease)?
+            } else {
+                self.has_successor(lease)?
+            };
         if is_rejected {
             let outcome = WriteOutcome::LeaseNotFound;
             self.applied.outcomes.push((op.waiter, op.op_id, outcome));
@@ -241,6 +244,26 @@ impl Applier<'_, '_, '_> {
             self.work.put(store_key, record);
         }
         Ok(())
+    }
+
+    /// Returns whether a later holder of `lease` has attached a key of this shard. The leader has checked the lease
+    /// before it proposed a put, but the lease may have passed on since.
+    fn has_successor(&self, lease: &LeaseRef) -> Result<bool, Error> {
+        if self.meta.feature_level < FeatureLevel::SAFE_DEFAULTS {
+            return Ok(false);
+        }
+        let last = LeaseRef {
+            name: lease.name.clone(),
+            token: u64::MAX,
+        };
+        let [(_, from), (_, to)] = [lease, &last].map(|lease| LeasedKey::range(self.prefix, lease));
+
+        let mut is_found = false;
+        self.work.scan(&from, &to, &mut |_, _| {
+            is_found = true;
+            ControlFlow::Break(())
+        })?;
+        Ok(is_found)
     }
 
     /// Deletes the keys attached to an ended lease, up to the limit for one operation. The

@@ -295,6 +295,8 @@ pub(crate) struct LeaseCheck {
     pub(crate) home: GroupId,
     /// The leases, in the order of the request.
     pub(crate) leases: Vec<LeaseRef>,
+    /// The put that waits for the check of its lease, with the ticket of its request.
+    pub(crate) put: Option<(RequestId, Write)>,
 }
 
 /// The purpose of a request that a node sends in order to mirror a `snapshot` keyspace.

@@ -1,7 +1,7 @@
 //! Finds the leases to which keys of this shard are attached, and proposes the removal of the keys
 //! whose lease has ended.
 //!
-//! `leases::attached_key_checks` sends the queries to each lease's home shard, which is the shard
+//! `requests::lease_checks` sends the queries to each lease's home shard, which is the shard
 //! that stores the lease.
 
 use std::ops::ControlFlow;
@@ -64,7 +64,7 @@ pub(crate) fn handle_check_response(
 impl LeaseCheck {
     /// Returns the checked leases that have ended: those for which `records` has no record with the
     /// same token.
-    fn ended_leases(self, records: &[Option<LeaseRecord>]) -> Vec<LeaseRef> {
+    pub(crate) fn ended_leases(self, records: &[Option<LeaseRecord>]) -> Vec<LeaseRef> {
         let is_active = |(lease, record): &(LeaseRef, &Option<LeaseRecord>)| {
             record
                 .as_ref()
@@ -120,13 +120,14 @@ impl NodeContext {
                     requester,
                     home,
                     leases: vec![lease],
+                    put: None,
                 }),
             }
         }
         checks
     }
 
-    fn lease_home_group(&self, requester: GroupId, name: &Bytes) -> Option<GroupId> {
+    pub(crate) fn lease_home_group(&self, requester: GroupId, name: &Bytes) -> Option<GroupId> {
         let keyspace = self.catalog.keyspaces.get(&requester.keyspace)?;
         let shard: ShardId = self.catalog.sharding(keyspace).shard_of(name);
         let record = self

@@ -231,3 +231,22 @@ fn group_restored_from_an_old_copy_does_not_reuse_fencing_tokens() {
     }]);
     assert!(zone.acquire_lease("c", 3).token > lost.token);
 }
+
+#[test]
+fn put_of_a_former_holder_is_rejected_once_its_successor_has_written_to_the_shard() {
+    let [mut zone, _] = concurrent_zones::zones();
+    let lease = |name, token| LeaseRef {
+        name: bytes(name),
+        token,
+    };
+    zone.put_leased(&lease("leader", 2), false, "k", "successor");
+
+    let late = zone.put_leased(&lease("leader", 1), false, "k", "former");
+    assert_eq!(late, WriteOutcome::LeaseNotFound);
+    assert_eq!(zone.values("k"), ["successor"]);
+
+    for other in [lease("leader", 2), lease("leadeq", 1)] {
+        let outcome = zone.put_leased(&other, false, "other", "1");
+        assert!(matches!(outcome, WriteOutcome::Written { .. }));
+    }
+}
