@@ -272,14 +272,14 @@ class Keyspace:
         return call.wait()
 
     def update(
-        self, key: Data, change: Callable[[Entry], Said], *, keep_ttl: bool = False, op_id: Optional[str] = None
+        self, key: Data, change: Callable[[Entry], Said], *, keep_ttl: bool = True, op_id: Optional[str] = None
     ) -> Optional[Written]:
         """Reads a key, asks `change` what it is to hold instead, and writes that in place of all that was read.
 
         When another write came first it begins anew, so `change` may be asked several times. It returns a value;
         `Put(value, ttl)`; `None` to delete the key; or the entry itself to leave it as it is. Then this returns `None`.
 
-        keep_ttl: a plain value expires when the current one would have. Without it, the TTL is removed.
+        keep_ttl: a plain value expires when the current one would have. `False` removes the TTL.
         op_id: that of an error with an unknown outcome, so that the update takes effect once.
         """
         written = self._native.update(arguments.key(key), asked(change, keep_ttl), op_id).wait()

@@ -61,8 +61,8 @@ fn run_callback(change: &Py<PyAny>, entry: &Entry) -> PyResult<Change> {
 fn to_change(result: (Option<Vec<u8>>, Option<u64>, bool)) -> Change {
     match result {
         (None, ..) => Change::Delete,
-        (Some(value), None, false) => Change::Put(value.into()),
-        (Some(value), None, true) => Change::PutKeepingTtl(value.into()),
+        (Some(value), None, false) => Change::PutWithoutTtl(value.into()),
+        (Some(value), None, true) => Change::Put(value.into()),
         (Some(value), Some(ttl_ms), _) => {
             Change::PutFor(value.into(), Duration::from_millis(ttl_ms))
         }

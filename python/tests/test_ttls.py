@@ -27,6 +27,12 @@ class Ttls(ClusterTest):
                 write(keep_ttl=keep_ttl)
                 self.assertEqual((self.kv.get(key).text, self.has_ttl()), ("new", keep_ttl))
 
+    def test_an_update_keeps_the_ttl_by_default(self):
+        key = self.key()
+        self.kv.put(key, "old", ttl=HOUR)
+        self.kv.update(key, lambda _: "new")
+        self.assertEqual((self.kv.get(key).text, self.has_ttl()), ("new", True))
+
     def test_a_new_ttl_and_keep_ttl_cannot_be_combined(self):
         self.assertRaisesRegex(ValueError, "keep_ttl", self.kv.put, self.key(), "1", ttl=1, keep_ttl=True)
         with self.kv.transaction() as txn:

@@ -167,12 +167,12 @@ impl Client {
         let scope = Some(self.inner().widest_scope());
         let value = match change {
             Change::Keep => return Ok(None),
-            Change::PutKeepingTtl(value) => {
+            Change::Put(value) | Change::PutKeepingTtl(value) => {
                 return Box::pin(self.put_with_expiry_of(read, value, false, &options, scope))
                     .await
                     .map(Some);
             }
-            Change::Put(value) => Some(value),
+            Change::PutWithoutTtl(value) => Some(value),
             Change::PutFor(value, ttl) => {
                 options.ttl = Some(ttl);
                 Some(value)

@@ -13,11 +13,13 @@ use bytes::Bytes;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Change {
-    /// Stores this value without a TTL.
+    /// Stores this value, which expires when the values that it replaces would have.
     Put(Bytes),
+    /// Stores this value, and removes the TTL.
+    PutWithoutTtl(Bytes),
     /// Stores this value with a TTL.
     PutFor(Bytes, Duration),
-    /// Stores this value, which expires when the values that it replaces would have.
+    /// The same as [`Change::Put`].
     PutKeepingTtl(Bytes),
     /// Deletes the key.
     Delete,

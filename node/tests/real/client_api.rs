@@ -4,9 +4,7 @@ use std::time::Duration;
 
 use futures::TryStreamExt as _;
 use meridian_client::proto::admin::v1::Policy;
-use meridian_client::{
-    Change, Client, Context, Entry, Fields, Intent, Keyspace, WriteOptions, reason,
-};
+use meridian_client::{Client, Context, Entry, Fields, Intent, Keyspace, WriteOptions, reason};
 
 use crate::cluster::Cluster;
 
@@ -94,16 +92,13 @@ async fn transaction_writes_ttls_counters_and_fields_in_every_mode() {
 }
 
 #[tokio::test]
-async fn put_and_update_keep_the_expiry_time_on_request() {
+async fn update_keeps_the_expiry_time_and_put_does_on_request() {
     let cluster = Cluster::start(&[1], &[]);
     let keyspace = new_keyspace(&cluster, "async").await;
     keyspace.put_for("k", "0", HOUR).await.unwrap();
     let original = expiry(&keyspace, "k").await;
     let first = keyspace.put_keeping_ttl("k", "1").await.unwrap();
-    keyspace
-        .update("k", |_| Change::put_keeping_ttl("2"))
-        .await
-        .unwrap();
+    keyspace.update("k", |_| "2").await.unwrap();
     let retry = WriteOptions {
         op_id: first.receipt.op_id,
         ..WriteOptions::default()

@@ -65,7 +65,7 @@ async fn add(carts: &Keyspace, cart: &str, item: &str) -> Result<(), Error> {
 
 async fn empty(carts: &Keyspace, cart: &str) -> Result<(), Error> {
     let emptied = carts.update(cart, |entry| match entry.expiry(0) {
-        Some(_) => Change::put_keeping_ttl(""),
+        Some(_) => Change::from(""),
         None => Change::Delete,
     });
     emptied.await?;
@@ -250,6 +250,7 @@ async fn watch_and_lease_examples_work_as_documented() {
     let client = connected(endpoints).await.unwrap();
     let shop = client.open("default");
     check_watches(&client, &shop).await;
+    crate::keyspace_options::allow_locks(&cluster, "default").await;
     check_leases(&client, &shop).await;
 }
 

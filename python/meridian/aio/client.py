@@ -256,7 +256,7 @@ class Keyspace:
         return await answered(call)
 
     async def update(
-        self, key: Data, change: Callable[[Entry], Said], *, keep_ttl: bool = False, op_id: Optional[str] = None
+        self, key: Data, change: Callable[[Entry], Said], *, keep_ttl: bool = True, op_id: Optional[str] = None
     ) -> Optional[Written]:
         """Reads a key, asks `change` what it is to hold instead, and writes that in place of all that was read.
 
