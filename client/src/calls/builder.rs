@@ -93,11 +93,10 @@ impl ClientBuilder {
         self
     }
 
-    /// Lets a node that only mirrors a `snapshot` keyspace forward reads and writes to the
-    /// keyspace's home zone.
+    /// Lets a node that only mirrors a `snapshot` keyspace forward requests to the keyspace's home
+    /// zone, instead of rejecting them with `NOT_HOME_ZONE` or `STALE`.
     ///
-    /// Without this option, such a node serves `eventual` and `bounded` reads itself and rejects
-    /// other requests with `NOT_HOME_ZONE`.
+    /// It still serves the `eventual` and `bounded` reads that its snapshot meets.
     #[must_use]
     pub fn forward(mut self) -> Self {
         self.forward = true;

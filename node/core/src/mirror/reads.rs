@@ -284,6 +284,18 @@ impl Mirrors {
         None
     }
 
+    /// Returns whether this zone's mirror has a snapshot that meets the level of `request`.
+    pub(crate) fn can_serve(&self, node: &NodeContext, request: &Request) -> bool {
+        let is_mirrored = |read: &&ReadRequest| {
+            is_mirror_level(read.level)
+                && is_supported_by_mirror(&read.query)
+                && node.has_mirror_of(read.keyspace)
+                && mirror_zones(&node.catalog, read.keyspace).contains(&node.zone())
+        };
+        let read = request.as_read().filter(is_mirrored);
+        read.is_some_and(|read| self.generation_for(node, read).is_ok())
+    }
+
     /// Serves a read locally, or forwards it to the nodes that mirror the shard.
     ///
     /// This is the only place where the request looks up which generation the zone serves. A
@@ -296,6 +308,25 @@ impl Mirrors {
         shard: ShardId,
         mut read: ReadRequest,
     ) -> Result<(), Error> {
+        let generation = self.generation_for(node, &read)?;
+        let (place, own) = ((read.keyspace, shard), node.config.node);
+        let local = self.shards.get(&place);
+        let is_stored_here = local.is_some_and(|local| local.generation(generation).is_some());
+        if is_stored_here || !matches!(routed.origin, RequestOrigin::Driver(_)) {
+            return self.serve_local_read(node, tracker, routed.origin, shard, generation, read);
+        }
+        let replicas = mirror_replicas(&node.catalog, place, node.zone());
+        let others: Vec<NodeId> = replicas.filter(|other| *other != own).collect();
+        if others.is_empty() {
+            return self.serve_local_read(node, tracker, routed.origin, shard, generation, read);
+        }
+        read.level = ReadLevel::Mirror { generation };
+        tracker.forward_to_any(node, routed, others, read);
+        Ok(())
+    }
+
+    /// Returns the generation from which this zone serves `read`.
+    fn generation_for(&self, node: &NodeContext, read: &ReadRequest) -> Result<u64, Error> {
         let generation = if let ReadLevel::Mirror { generation } = read.level {
             generation
         } else {
@@ -312,20 +343,7 @@ impl Mirrors {
                 node: None,
             });
         }
-        let (place, own) = ((read.keyspace, shard), node.config.node);
-        let local = self.shards.get(&place);
-        let is_stored_here = local.is_some_and(|local| local.generation(generation).is_some());
-        if is_stored_here || !matches!(routed.origin, RequestOrigin::Driver(_)) {
-            return self.serve_local_read(node, tracker, routed.origin, shard, generation, read);
-        }
-        let replicas = mirror_replicas(&node.catalog, place, node.zone());
-        let others: Vec<NodeId> = replicas.filter(|other| *other != own).collect();
-        if others.is_empty() {
-            return self.serve_local_read(node, tracker, routed.origin, shard, generation, read);
-        }
-        read.level = ReadLevel::Mirror { generation };
-        tracker.forward_to_any(node, routed, others, read);
-        Ok(())
+        Ok(generation)
     }
 
     /// Checks the age of the cut that this node serves, if any, against the bound of a `bounded`

@@ -81,18 +81,17 @@ impl Core {
         self.handle_request(requester, request.into());
     }
 
-    /// Serves a request that is addressed to this node or, unless `forward_to_home` is set, to one
-    /// of its mirrors. Returns any other request for routing to its group.
+    /// Serves a request that is addressed to this node or to one of its mirrors. Returns any other request for
+    /// routing to its group. With `forward_to_home`, so it does one that a mirror would reject.
     fn handle_on_node(
         &mut self,
         from: Requester,
         mut request: Request,
         forward_to_home: bool,
     ) -> Option<Request> {
-        if !forward_to_home {
-            request =
-                self.mirrors
-                    .intercept_request(&self.node, &mut self.tracker, from, request)?;
+        let (mirrors, node, tracker) = (&self.mirrors, &self.node, &mut self.tracker);
+        if !forward_to_home || mirrors.can_serve(node, &request) {
+            request = mirrors.intercept_request(node, tracker, from, request)?;
         }
 
         match request {
@@ -327,7 +326,7 @@ impl Core {
                 });
             }
             ShardRequest::Write(write, WriteKind::Leased(lease)) => {
-                self.handle_leased_put(&routed, lease, write)
+                self.handle_leased_put(&routed, lease, write);
             }
             ShardRequest::Read(read) => self.read_at_leader(&routed, read),
             ShardRequest::Transact(transaction, zones) => {

@@ -9,6 +9,7 @@ use meridian_causal::{SiblingSet, VersionVector};
 use meridian_core::api::mirror::MirrorReadInfo;
 use meridian_core::api::request::{ReadLevel, ReadResult, Response, ScanFilter};
 use meridian_core::catalog::conflict_policy::ConflictPolicy;
+use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_core::error::EffectStatus;
 use meridian_core::ids::ShardId;
 use meridian_core::limits::KEY_SIZE_BYTES_MAX;
@@ -121,10 +122,14 @@ impl KvService {
             };
         }
         let requested = plan.source.read_level(ShardId(0))?;
-        let mirror = if forward {
+        // The page tokens of the previous release do not say whether they are from a mirror.
+        let mirror = if forward && catalog.level < FeatureLevel::SAFE_DEFAULTS {
             None
         } else {
-            self.pin_to_mirror(&scope, &mut plan, timeout).await?
+            match self.pin_to_mirror(&scope, &mut plan, timeout).await {
+                Err(error) if forward && error.reason() == "STALE" => None,
+                pinned => pinned?,
+            }
         };
         plan.start_at_position();
         let merged = if plan.is_empty() {
