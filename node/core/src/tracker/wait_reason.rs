@@ -5,12 +5,12 @@ use meridian_causal::{Dot, OpId, VersionVector, ZoneId};
 
 use crate::api::alter_handover::HandoverRequest;
 use crate::api::lease::{LeaseAcquire, LeaseRef};
-use crate::api::request::{Read, Response};
+use crate::api::request::{Read, Response, Write};
 use crate::api::request_origin::RequestOrigin;
 use crate::api::transaction::ActionResult;
 use crate::api::transaction::TransactionId;
 use crate::error::{EffectStatus, Error};
-use crate::ids::{GroupId, KeyspaceId, NodeId, ShardId};
+use crate::ids::{GroupId, KeyspaceId, NodeId, RequestId, ShardId};
 use crate::time::Now;
 
 /// The event that a pending request waits for.

@@ -1,10 +1,12 @@
 //! Page tokens of scans.
 //!
 //! A token is opaque and authenticated. It is valid only for the range and options of the scan that
-//! issued it, so that a client cannot skip a page by using the wrong token.
+//! issued it, so that a client cannot skip a page by using the wrong token. Its position is a key, so
+//! it stays valid when a split or an alter replaces the keyspace.
 
 use az::SaturatingAs;
 use bytes::Bytes;
+use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_core::reads::merge_scan_pages::ScanOrder;
 use meridian_proto::kv::v1 as kv;
 
@@ -16,6 +18,12 @@ const TOKEN_VERSION: u8 = 1;
 const MAC_BYTES: usize = 16;
 const DOMAIN: &[u8] = b"meridian page token";
 
+/// Returns whether tokens name the keyspace's lineage. Until the upgrade is finished, the next page may be read by a
+/// node of the previous release.
+pub(in crate::service) fn survives_alters(scope: &RequestScope<'_>) -> bool {
+    scope.catalog.level >= FeatureLevel::SAFE_DEFAULTS
+}
+
 /// A keyed hash of all parameters of a scan except its position. It authenticates the scan's page
 /// tokens.
 #[derive(Clone, Debug)]
@@ -26,7 +34,12 @@ impl ScanFingerprint {
         let mut hasher = blake3::Hasher::new_keyed(&scope.catalog.token_key);
         hasher.update(DOMAIN);
         hasher.update(&scope.catalog.cluster_id.to_be_bytes());
-        hasher.update(&scope.keyspace.id.0.to_be_bytes());
+        let keyspace = if survives_alters(scope) {
+            scope.keyspace.lineage
+        } else {
+            scope.keyspace.id
+        };
+        hasher.update(&keyspace.0.to_be_bytes());
         for part in [&scan.prefix, &scan.from, &scan.to] {
             hasher.update(&part.len().saturating_as::<u64>().to_be_bytes());
             hasher.update(part);
@@ -36,11 +49,12 @@ impl ScanFingerprint {
             hasher.update(b"stamped");
         }
         hasher.update(&scan.view);
-        // The read level is included because the tokens of a scan of a mirror also contain a
-        // generation.
-        let level = scope.resolve_read_level(scan.level, scan.stamped);
-        let kind = level.map_or(-1, |level| read_level_to_wire(level).kind);
-        hasher.update(&kind.to_be_bytes());
+        if !survives_alters(scope) {
+            // Only the read level shows whether such a token has the generation of a mirror.
+            let level = scope.resolve_read_level(scan.level, scan.stamped);
+            let kind = level.map_or(-1, |level| read_level_to_wire(level).kind);
+            hasher.update(&kind.to_be_bytes());
+        }
         Self(hasher)
     }
 

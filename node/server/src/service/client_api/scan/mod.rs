@@ -8,7 +8,7 @@
 mod pages;
 mod shares;
 
-use bytes::Bytes;
+use bytes::{Buf as _, Bytes};
 use meridian_causal::{Incarnation, SiblingDedup, VersionVector};
 use meridian_core::api::mirror::MirrorReadInfo;
 use meridian_core::api::request::{Query, Read, ReadLevel, ScanFilter};
@@ -21,7 +21,7 @@ use meridian_core::reads::merge_scan_pages::ScanOrder;
 use meridian_proto::kv::v1 as kv;
 
 use super::dispatch::ResponseMode;
-use super::page_token::ScanFingerprint;
+use super::page_token::{ScanFingerprint, survives_alters};
 use crate::access::{Authorized, ProtectedResource};
 use crate::api_error::ApiError;
 use crate::convert::operations::check_stamped;
@@ -52,6 +52,8 @@ pub(in crate::service) struct PageOptions {
 struct ScanPlan {
     /// The position in the page token, until `start_at_position` has made it a bound of the range.
     position: Option<Bytes>,
+    /// The generation of the mirror that the earlier pages have read.
+    generation: Option<u64>,
     order: ScanOrder,
     from: Bytes,
     to: Option<Bytes>,
@@ -145,7 +147,8 @@ impl ScanPlan {
         } else {
             scan.limit
         };
-        Ok(Self {
+        let mut plan = Self {
+            generation: None,
             position,
             order,
             from: start,
@@ -161,7 +164,9 @@ impl ScanPlan {
             lists_large_maps: scan.large_maps,
             fingerprint,
             authorized,
-        })
+        };
+        plan.take_generation(scope);
+        Ok(plan)
     }
 
     /// Narrows the range to the keys that earlier pages have not covered.
@@ -264,22 +269,41 @@ impl ScanPlan {
         }
     }
 
-    /// Returns the position to store in a page token: the next key. If the scan reads a mirror, the
-    /// key is preceded by the mirror's generation.
-    fn token_position(&self, next: &[u8]) -> Vec<u8> {
-        match self.source {
-            ScanSource::Level(ReadLevel::Mirror { generation }) => {
-                [&generation.to_be_bytes(), next].concat()
-            }
-            ScanSource::Level(_) | ScanSource::Stamped | ScanSource::View(_) => next.to_vec(),
+    /// Returns the position to store in a page token: the next key, preceded by the id of the keyspace and the
+    /// generation of its mirror, or 0. A token of the previous release has only the generation, if there is one.
+    fn token_position(&self, scope: &RequestScope<'_>, next: &[u8]) -> Vec<u8> {
+        let generation = match self.source {
+            ScanSource::Level(ReadLevel::Mirror { generation }) => Some(generation.to_be_bytes()),
+            ScanSource::Level(_) | ScanSource::Stamped | ScanSource::View(_) => None,
+        };
+        if survives_alters(scope) {
+            let keyspace = scope.keyspace.id.0.to_be_bytes();
+            return [&keyspace[..], &generation.unwrap_or_default(), next].concat();
         }
+        [generation.as_slice().as_flattened(), next].concat()
+    }
+
+    /// Removes the keyspace and the generation from the position. The generations of a keyspace that has been
+    /// replaced are gone, so the scan then continues on the current data.
+    fn take_generation(&mut self, scope: &RequestScope<'_>) {
+        let Some(position) = self.position.as_mut().filter(|_| survives_alters(scope)) else {
+            return;
+        };
+        let (keyspace, generation) = (position.try_get_u32(), position.try_get_u64());
+        let is_current = keyspace.is_ok_and(|id| id == scope.keyspace.id.0);
+        self.generation = generation.ok().filter(|number| is_current && *number > 0);
     }
 
     /// Makes all pages of a scan read the same generation of a mirror: the current one on the first
     /// page, and the one in the page token afterwards.
-    fn pin_generation(&mut self, stamp: MirrorReadInfo) -> Result<MirrorReadInfo, ApiError> {
+    fn pin_generation(
+        &mut self,
+        scope: &RequestScope<'_>,
+        stamp: MirrorReadInfo,
+    ) -> Result<MirrorReadInfo, ApiError> {
         let mut pinned = stamp;
-        if let Some(position) = &mut self.position {
+        pinned.generation = self.generation.unwrap_or(stamp.generation);
+        if let Some(position) = self.position.as_mut().filter(|_| !survives_alters(scope)) {
             let (generation, key) = position.split_first_chunk::<8>().ok_or_else(|| {
                 let message = "invalid page token: this scan reads from a mirror, but the token did not come from \
                     a scan of a mirror; restart the scan without a page token";
@@ -395,6 +419,34 @@ mod tests {
             (Bytes::from_static(b"\xff"), None)
         );
         assert!(plan(&catalog, &scan(b"ab", b"b", b"")).unwrap().is_empty());
+    }
+
+    #[test]
+    fn page_token_survives_an_alter_but_not_a_new_keyspace_of_that_name() {
+        let catalog_with = |id, lineage| {
+            let mut keyspace = Keyspace::new(KeyspaceId(id), "default", 8, Policy::default());
+            keyspace.lineage = KeyspaceId(lineage);
+            Catalog {
+                level: meridian_core::catalog::feature_level::FeatureLevel::NEWEST,
+                keyspaces: [(keyspace.id, keyspace)].into(),
+                ..catalog()
+            }
+        };
+        let original = catalog_with(1, 1);
+        let scope = RequestScope::find(&original, "", meridian_causal::ZoneId(1), 0).unwrap();
+        let first = plan(&original, &scan(b"ab", b"", b"")).unwrap();
+        let next = kv::Scan {
+            page_token: first
+                .fingerprint
+                .seal(&first.token_position(&scope, b"abc")),
+            ..scan(b"ab", b"", b"")
+        };
+
+        assert_eq!(plan(&catalog_with(2, 1), &next).unwrap().from, "abc");
+        assert_eq!(
+            plan(&catalog_with(2, 2), &next).unwrap_err().reason(),
+            "BAD_PAGE_TOKEN"
+        );
     }
 
     #[test]

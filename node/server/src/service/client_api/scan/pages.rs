@@ -9,7 +9,6 @@ use meridian_causal::{SiblingSet, VersionVector};
 use meridian_core::api::mirror::MirrorReadInfo;
 use meridian_core::api::request::{ReadLevel, ReadResult, Response, ScanFilter};
 use meridian_core::catalog::conflict_policy::ConflictPolicy;
-use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_core::error::EffectStatus;
 use meridian_core::ids::ShardId;
 use meridian_core::limits::KEY_SIZE_BYTES_MAX;
@@ -28,6 +27,7 @@ use crate::convert::sessions;
 use crate::limits::{SCAN_RESERVATION_BYTES, SESSION_SIZE_BYTES_MAX};
 use crate::service::KvService;
 use crate::service::client_api::dispatch::ResponseMode;
+use crate::service::client_api::page_token::survives_alters;
 use crate::service::keyspace_lookup::find_scope;
 use crate::service::size_limit::{ENVELOPE_BYTES, PageBudget};
 
@@ -98,7 +98,7 @@ impl KvService {
             .calls
             .generation_for_level(scope.keyspace, level, timeout);
         match current.await.map_err(ApiError::from_core)? {
-            Some(stamp) => plan.pin_generation(stamp).map(Some),
+            Some(stamp) => plan.pin_generation(scope, stamp).map(Some),
             None => Ok(None),
         }
     }
@@ -123,7 +123,7 @@ impl KvService {
         }
         let requested = plan.source.read_level(ShardId(0))?;
         // The page tokens of the previous release do not say whether they are from a mirror.
-        let mirror = if forward && catalog.level < FeatureLevel::SAFE_DEFAULTS {
+        let mirror = if forward && !survives_alters(&scope) {
             None
         } else {
             match self.pin_to_mirror(&scope, &mut plan, timeout).await {
@@ -142,7 +142,7 @@ impl KvService {
             entries: merged.entries,
             next_page_token: merged
                 .next
-                .map(|next| plan.fingerprint.seal(&plan.token_position(&next)))
+                .map(|next| plan.fingerprint.seal(&plan.token_position(&scope, &next)))
                 .unwrap_or_default(),
             level: Some(level_to_wire(requested)),
             served_by: (mode == ResponseMode::Unary).then(|| self.calls.cluster.local.served_by()),
