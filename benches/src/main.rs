@@ -117,7 +117,7 @@ struct Args {
     /// Print the results as one JSON object.
     #[arg(long)]
     json: bool,
-    /// Exit with code 1 if a built-in performance target is missed.
+    /// Exit with code 1 if a built-in performance target is missed. A failed request always has that effect.
     #[arg(long)]
     assert: bool,
     #[command(subcommand)]
@@ -200,7 +200,7 @@ fn print_report(args: &Args, report: &BenchReport) -> ExitCode {
     } else {
         print!("{}", report.to_text());
     }
-    if args.assert && !report.passed() {
+    if report.errors() > 0 || (args.assert && !report.passed()) {
         ExitCode::FAILURE
     } else {
         ExitCode::SUCCESS

@@ -111,7 +111,7 @@ impl BenchReport {
             });
         }
         verdicts.extend(self.transaction_verdicts());
-        let errors: u64 = self.phases().flat_map(|phase| phase.errors.values()).sum();
+        let errors = self.errors();
         verdicts.push(TargetVerdict {
             target: "no errors".to_owned(),
             measured: errors.to_string(),
@@ -154,6 +154,11 @@ impl BenchReport {
 
     pub(crate) fn passed(&self) -> bool {
         self.verdicts.iter().all(|verdict| verdict.passed)
+    }
+
+    /// Returns the number of requests that have failed.
+    pub(crate) fn errors(&self) -> u64 {
+        self.phases().flat_map(|phase| phase.errors.values()).sum()
     }
 
     /// Formats the report as human-readable text.

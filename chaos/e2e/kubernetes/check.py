@@ -9,6 +9,7 @@ import socket
 import ssl
 import sys
 import tarfile
+import subprocess
 import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -241,7 +242,10 @@ def memory_limit(runner: PodRunner) -> None:
     def bench(keyspace: str, value_bytes: int, keys: int) -> str:
         where = [f"--endpoints={release.endpoints('a')}", f"--keyspace={keyspace}"]
         load = [f"--value-bytes={value_bytes}", f"--keys={keys}", "--in-flight=256", "--seconds=20", "--single-seconds=1"]
-        return run("kv-bench", *where, *load)
+        # Requests fail while the pod is replaced, for which kv-bench exits with 1.
+        result = subprocess.run(["kv-bench", *where, *load], capture_output=True, text=True, check=False)
+        assert result.returncode in {0, 1}, result.stderr
+        return result.stdout
 
     with ThreadPoolExecutor() as pool:
         loads = [pool.submit(bench, "default", 1 << 20, 300), pool.submit(bench, "small", 100, 100_000)]

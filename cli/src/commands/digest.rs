@@ -40,8 +40,7 @@ pub(crate) async fn run(app: &mut App<'_>, args: ReplicationWaitArgs) -> Command
             show(app, &reports, &comparison)?;
             let errors: Vec<ZoneQueryError<'_>> =
                 reports.iter().filter_map(ZoneQueryResult::error).collect();
-            let is_complete = comparison.missing.is_empty();
-            return zone_query::finish(app, &errors, is_complete && (equal || args.wait.is_none()));
+            return zone_query::finish(app, &errors, equal);
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
