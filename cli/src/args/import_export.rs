@@ -89,6 +89,7 @@ pub(crate) struct RedisSourceArgs {
 }
 
 #[derive(Clone, Debug, Args)]
+#[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
 pub(crate) struct ExportArgs {
     /// File to write, or `-` for standard output
     pub(crate) file: PathBuf,
@@ -97,6 +98,12 @@ pub(crate) struct ExportArgs {
     pub(crate) format: Option<ExportFormat>,
     #[command(flatten)]
     pub(crate) range: RangeArgs,
+    /// Write CSV or TSV even if that drops TTLs, siblings or the types of collections
+    #[arg(long)]
+    pub(crate) lossy: bool,
+    /// Write CSV or TSV even if a spreadsheet would run a key or value as a formula
+    #[arg(long)]
+    pub(crate) allow_formulas: bool,
     /// Resume an interrupted export
     #[arg(long, conflicts_with = "restart")]
     pub(crate) resume: bool,

@@ -22,6 +22,7 @@ use super::export_destination::{ExportDestination, part_file_path};
 use super::records::{Record, RecordMembers, file_footer, file_header, write_record};
 use super::resume::{ExportProgress, KeyspaceIdentity, ResumeFile, is_stream};
 use super::source::{AmbiguityDetector, END_OF_EXPORT};
+use super::table_hazards::TableHazards;
 use crate::app::{App, CommandSession};
 use crate::args::{ExportArgs, ExportFormat};
 use crate::exit::{CommandResult, CommandStatus, Failure};
@@ -80,6 +81,7 @@ pub(crate) async fn run(app: &mut App<'_>, args: ExportArgs) -> CommandResult {
         client,
         read,
         format,
+        hazards: TableHazards::new(format, &args),
         ambiguity: AmbiguityDetector::new(progress.exported > 0),
         target: ExportDestination::open(&args.file, progress.bytes)?,
         resume,
@@ -165,6 +167,7 @@ struct ExportRun {
     client: Client,
     read: ReadOptions,
     format: ExportFormat,
+    hazards: TableHazards,
     /// Determines whether a TSV file could be misread on import. If so, the export appends
     /// `END_OF_EXPORT`, a byte that identifies the file as written by `kv export`.
     ambiguity: AmbiguityDetector,
@@ -235,6 +238,7 @@ impl ExportRun {
                     self.write_large_map(app, record).await?;
                     continue;
                 }
+                self.hazards.check(&record).map_err(Failure::Usage)?;
                 let is_first = self.progress.exported == 0;
                 write_record(self.format, &record, is_first, &mut lines).map_err(Failure::Usage)?;
                 if self.format == ExportFormat::Tsv {

@@ -17,6 +17,7 @@ mod redis;
 mod resume;
 mod sibling_tracker;
 mod source;
+mod table_hazards;
 
 #[cfg(test)]
 mod round_trip_tests;

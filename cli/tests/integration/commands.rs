@@ -183,7 +183,9 @@ async fn ttl_is_printed_and_survives_export_import_and_resolve() {
 
     let second = ["put", "k", "w", "--ttl", "2h", "--context", ""];
     fixture.expect(0, &second).await;
-    let table = fixture.kv(&["export", "all.csv"]).await;
+    fixture.expect(2, &["export", "all.csv"]).await;
+    assert!(fixture.read("all.csv").is_none());
+    let table = fixture.kv(&["export", "all.csv", "--lossy"]).await;
     let stderr = String::from_utf8(table.stderr).unwrap();
     assert!(
         stderr.contains("1 key has conflicting values")

@@ -343,6 +343,26 @@ async fn csv_export_rejects_binary_values_and_leaves_the_file_unchanged() {
 }
 
 #[tokio::test]
+async fn formula_is_exported_to_a_table_only_with_consent() {
+    let fixture = Fixture::new().await;
+    let record = "{\"key\":\"a\",\"value\":\"=1+1\"}\n";
+    fixture.kv_with_stdin(0, "import -", record).await;
+    let before = fixture.stored();
+
+    for file in ["all.csv", "all.tsv"] {
+        let rejected = fixture.kv(2, &format!("export {file}")).await;
+        assert!(stderr_text(&rejected).contains("--allow-formulas"));
+
+        fixture
+            .kv(0, &format!("export {file} --allow-formulas"))
+            .await;
+        fixture.clear();
+        fixture.kv(0, &format!("import {file}")).await;
+        assert_eq!(fixture.stored(), before);
+    }
+}
+
+#[tokio::test]
 async fn values_that_look_like_escapes_survive_a_tsv_round_trip() {
     let fixture = Fixture::new().await;
     let records =
