@@ -169,7 +169,7 @@ impl OutputStreams {
 }
 
 /// Escapes the characters that control a terminal or reorder its text, other than tabs and line breaks.
-fn escape_controls(text: &str, is_json: bool) -> Cow<'_, str> {
+pub(crate) fn escape_controls(text: &str, is_json: bool) -> Cow<'_, str> {
     let is_unsafe = |character: char| {
         (character.is_control() && !matches!(character, '\n' | '\t'))
             || matches!(character, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')

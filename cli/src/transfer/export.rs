@@ -7,6 +7,7 @@
 //! The `Debug` form of `ExportFormat` is stored in resume files, which must keep working across
 //! releases. Do not rename its variants.
 
+use std::io::IsTerminal as _;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -27,6 +28,7 @@ use crate::app::{App, CommandSession};
 use crate::args::{ExportArgs, ExportFormat};
 use crate::exit::{CommandResult, CommandStatus, Failure};
 use crate::human_format;
+use crate::output_streams::escape_controls;
 
 const PAGE_KEYS: u32 = 1000;
 const SAVE_INTERVAL: Duration = Duration::from_millis(500);
@@ -181,6 +183,16 @@ struct ExportRun {
 
 impl ExportRun {
     fn write_bytes(&mut self, app: &mut App<'_>, bytes: &[u8]) -> Result<(), Failure> {
+        let is_terminal = match &self.target {
+            ExportDestination::Stdout => app.out.is_terminal,
+            ExportDestination::Stream(device) => device.is_terminal(),
+            ExportDestination::PartFile { .. } | ExportDestination::TempFile { .. } => false,
+        };
+        let is_json = matches!(self.format, ExportFormat::Jsonl | ExportFormat::Json);
+        let escaped = is_terminal
+            .then(|| escape_controls(&String::from_utf8_lossy(bytes), is_json).into_owned());
+        let bytes = escaped.as_ref().map_or(bytes, String::as_bytes);
+
         if matches!(self.target, ExportDestination::Stdout) {
             app.out.bytes(bytes)?;
         }

@@ -75,16 +75,54 @@ fn explain_no_value(
         out.note(&explanation);
     }
     if entry.in_conflict() {
-        let key = std::str::from_utf8(&entry.key).ok();
-        let key = key.and_then(|key| shlex::try_quote(key).ok());
-        let key = key.as_deref().unwrap_or("KEY");
-        let option = keyspace.map_or_else(String::new, |name| format!(" -k {name}"));
+        let command = resolve_command(&entry.key, keyspace);
         out.hint(&format!(
             "to keep one of the conflicting values, find its write id in the brackets next to it. Then run \
-             `kv resolve {key}{option} --choose DOT` with that id. \
+             `{command}` with that id. \
              To merge the values with a shell command, use --with COMMAND instead of \
              --choose"
         ));
     }
     Ok(())
+}
+
+/// Returns the command that resolves `key`, in a form that can be pasted into a shell.
+fn resolve_command(key: &[u8], keyspace: Option<&str>) -> String {
+    let text = std::str::from_utf8(key)
+        .ok()
+        .filter(|text| !text.contains(char::is_control));
+    let quoted = text.and_then(|text| shlex::try_quote(text).ok());
+    let quoted = quoted.as_deref().unwrap_or("KEY");
+
+    let option = keyspace.map_or_else(String::new, |name| format!(" -k {name}"));
+    if key.starts_with(b"-") {
+        format!("kv resolve{option} --choose DOT -- {quoted}")
+    } else {
+        format!("kv resolve {quoted}{option} --choose DOT")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn suggested_command_quotes_the_key() {
+        assert_eq!(
+            resolve_command(b"a b", Some("carts")),
+            "kv resolve 'a b' -k carts --choose DOT"
+        );
+    }
+
+    #[test]
+    fn key_never_becomes_an_option_or_a_second_line() {
+        assert_eq!(
+            resolve_command(b"--all", None),
+            "kv resolve --choose DOT -- --all"
+        );
+        assert_eq!(
+            resolve_command(b"a\nb", None),
+            "kv resolve KEY --choose DOT"
+        );
+    }
 }
