@@ -10,6 +10,7 @@ use super::json::{self, Json};
 use super::lines::LineReader;
 use super::options::{SourceError, SourceOptions};
 use super::parsed_entry::{EntrySink, ParsedEntry};
+use super::record_order::RecordOrder;
 use super::rewindable_input::RewindableInput;
 use super::table::{self, Table};
 use super::{alternating_lines, env_file, export_tsv};
@@ -234,9 +235,10 @@ impl DetectedFormat {
         text: LineReader<TextReader>,
         sink: &mut EntrySink<'_>,
     ) -> io::Result<()> {
+        let mut order = RecordOrder::default();
         match self {
-            Self::Json(json) => json.read(text, sink),
-            Self::Table(table) => table.read(text, sink),
+            Self::Json(json) => json.read(text, &mut |entry| sink(order.check(entry))),
+            Self::Table(table) => table.read(text, &mut |entry| sink(order.check(entry))),
             Self::Export => export_tsv::read(text, sink),
             Self::Turns => alternating_lines::read(text, sink),
             Self::Env => env_file::read(text, sink),

@@ -46,6 +46,7 @@ mod options;
 mod parsed_entry;
 mod proposal_filter;
 mod record_builder;
+mod record_order;
 mod rewindable_input;
 mod row_builder;
 mod row_keys;

@@ -273,3 +273,38 @@ fn command_line_options_are_parsed() {
     assert_eq!(options.ttl_unit, Some(TtlUnit::Ms));
     assert_eq!(options.ignore, ["a", "b"]);
 }
+
+fn parts(numbers: &[u32]) -> String {
+    let line = |part| format!("{{\"key\":\"k\",\"set\":[\"{part}\"],\"part\":{part}}}\n");
+    numbers.iter().map(line).collect()
+}
+
+#[tokio::test]
+async fn parts_may_start_again_as_in_a_resumed_export() {
+    let found = read_with(parts(&[1, 2, 1, 2, 3]).as_bytes(), "")
+        .await
+        .unwrap();
+    assert!(
+        found.len() == 5 && found.iter().all(|record| record.starts_with("k=")),
+        "{found:?}"
+    );
+}
+
+#[tokio::test]
+async fn reordered_or_missing_parts_and_siblings_reject_the_file() {
+    expect_rejected(
+        &parts(&[2, 1]),
+        "",
+        "part 2 of key k does not follow part 1",
+    )
+    .await;
+    expect_rejected(
+        &parts(&[1, 3]),
+        "",
+        "part 3 of key k does not follow part 2",
+    )
+    .await;
+
+    let siblings = r#"{"key":"k","value":"a","sibling":2,"siblings":2} {"key":"k","value":"b","sibling":1,"siblings":2}"#;
+    expect_rejected(siblings, "", "sibling 2 of key k does not follow sibling 1").await;
+}
