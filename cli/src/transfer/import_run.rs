@@ -12,15 +12,15 @@ use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use indicatif::ProgressBar;
-use meridian_client::{Client, ErrorKind};
+use meridian_client::{Client, ErrorKind, Intent};
 use serde_json::{Map, Value};
 
+use super::earlier_keys::EarlierKeys;
 use super::flow_control::SendWindow;
 use super::import_stats::{ImportStats, ImportUnit, StopReason};
 use super::import_writes::{
     OutageTimer, PendingWrite, WriteAttemptResult, is_congestion, remaining_ttl,
 };
-use super::records::Record;
 use super::resume::ImportProgress;
 use super::sibling_tracker::SiblingTracker;
 use super::source::{EntryReceiver, ParsedEntry, RecordParseError};
@@ -79,8 +79,9 @@ pub(super) struct ImportRun {
     /// it.
     failed_by_key: HashMap<Bytes, Vec<u64>>,
     siblings: SiblingTracker,
-    /// A record, with its number, that is waiting for an in-flight write to the same key to finish.
-    blocked: Option<(u64, Record)>,
+    earlier_keys: EarlierKeys,
+    /// A write that is waiting for an in-flight write to the same key to finish.
+    blocked: Option<PendingWrite>,
     stats: ImportStats,
     bar: ProgressBar,
 }
@@ -113,6 +114,7 @@ impl ImportRun {
             keys_in_flight: HashSet::new(),
             failed_by_key: HashMap::new(),
             siblings: SiblingTracker::new(args.if_absent),
+            earlier_keys: EarlierKeys::default(),
             blocked: None,
             stats: ImportStats::new(unit, prior_progress.imported),
             bar,
@@ -171,6 +173,8 @@ impl ImportRun {
         out: &mut OutputStreams,
     ) -> Result<Option<WriteFuture>, String> {
         let number = entry.number;
+        let is_repeated =
+            matches!(&entry.record, Ok(Some(record)) if self.earlier_keys.add(&record.key));
         if self.prior_progress.is_done(number) {
             return Ok(None);
         }
@@ -183,14 +187,13 @@ impl ImportRun {
         match entry.record {
             Ok(Some(record)) if remaining_ttl(&record) == Some(Duration::ZERO) => {
                 self.stats.expired += 1;
-                self.siblings.on_expired(record);
-                Ok(None)
+                self.siblings.on_expired(&record);
+                let deletes = is_repeated && record.replaces_key() && !self.limits.if_absent;
+                Ok(deletes
+                    .then(|| self.enqueue(PendingWrite::delete(number, record)))
+                    .flatten())
             }
-            Ok(Some(record)) => {
-                self.unfinished.insert(number);
-                self.blocked = Some((number, record));
-                Ok(self.send_blocked())
-            }
+            Ok(Some(record)) => Ok(self.enqueue(PendingWrite::new(number, record, Intent::Blind))),
             Ok(None) => {
                 self.stats.excluded += 1;
                 Ok(None)
@@ -203,14 +206,21 @@ impl ImportRun {
         }
     }
 
+    fn enqueue(&mut self, pending: PendingWrite) -> Option<WriteFuture> {
+        self.unfinished.insert(pending.number);
+        self.blocked = Some(pending);
+        self.send_blocked()
+    }
+
     /// Sends the record that is waiting for an earlier write to the same key, unless that write is
     /// still in flight.
     fn send_blocked(&mut self) -> Option<WriteFuture> {
-        let (_, record) = self.blocked.as_ref()?;
+        let record = &self.blocked.as_ref()?.record;
         if !self.keys_in_flight.insert(record.key.clone()) {
             return None;
         }
-        let (number, record) = self.blocked.take()?;
+        let mut pending = self.blocked.take()?;
+        let (number, record) = (pending.number, &pending.record);
         if record.part > 1
             && let Some(failed) = self.failed_by_key.get_mut(&record.key)
         {
@@ -221,8 +231,10 @@ impl ImportRun {
             return None;
         }
         let is_resumed = number <= self.prior_progress.last;
-        let intent = self.siblings.intent(&record, is_resumed);
-        Some(self.send(PendingWrite::new(number, record, intent)))
+        if !pending.is_delete {
+            pending.intent = self.siblings.intent(record, is_resumed);
+        }
+        Some(self.send(pending))
     }
 
     fn send(&mut self, pending: PendingWrite) -> WriteFuture {
@@ -289,7 +301,8 @@ impl ImportRun {
                 self.unfinished.remove(&superseded);
             }
         }
-        self.stats.imported += u64::from(self.unit != ImportUnit::Key || pending.record.part <= 1);
+        let is_counted = self.unit != ImportUnit::Key || pending.record.part <= 1;
+        self.stats.imported += u64::from(is_counted && !pending.is_delete);
     }
 
     fn report_failure(

@@ -56,6 +56,8 @@ pub(super) struct PendingWrite {
     pub(super) number: u64,
     pub(super) record: Record,
     pub(super) intent: Intent,
+    /// Whether the record has expired, and only removes an earlier one.
+    pub(super) is_delete: bool,
     /// The number of a map's fields, or of members, that earlier attempts have stored.
     stored_fields: usize,
     attempts: u32,
@@ -77,10 +79,18 @@ impl PendingWrite {
             number,
             record,
             intent,
+            is_delete: false,
             stored_fields: 0,
             attempts: 0,
             op_id: None,
             backoff: Duration::ZERO,
+        }
+    }
+
+    pub(super) fn delete(number: u64, record: Record) -> Self {
+        Self {
+            is_delete: true,
+            ..Self::new(number, record, Intent::Overwrite)
         }
     }
 
@@ -100,7 +110,7 @@ impl PendingWrite {
             }
             let options = WriteOptions {
                 intent: self.intent.clone(),
-                ttl: remaining_ttl(&self.record),
+                ttl: remaining_ttl(&self.record).filter(|_| !self.is_delete),
                 op_id: self.op_id,
                 ..WriteOptions::default()
             };
@@ -108,6 +118,7 @@ impl PendingWrite {
             let started_at = Instant::now();
             let result = match (&self.record.fields, self.record.expires_at_ms) {
                 // Boxed, so that the future of every plain put is not as large as these.
+                _ if self.is_delete => Box::pin(client.delete(key, &options)).await.map(drop),
                 _ if self.record.members.is_some() => {
                     Box::pin(self.put_members(&client, options)).await
                 }

@@ -3,6 +3,7 @@
 
 mod create;
 mod create_hint;
+mod earlier_keys;
 mod export;
 mod export_destination;
 mod flow_control;

@@ -58,6 +58,11 @@ impl Record {
         }
     }
 
+    /// Returns whether the record replaces what its key holds, instead of adding a sibling or a part.
+    pub(super) const fn replaces_key(&self) -> bool {
+        self.sibling.0 <= 1 && self.part <= 1
+    }
+
     /// Creates a record without siblings or an expiry time. Fails if the key is empty.
     pub(super) fn new(key: Bytes, value: Bytes) -> Result<Self, String> {
         if key.is_empty() {

@@ -58,9 +58,9 @@ impl SiblingTracker {
         }
     }
 
-    pub(super) fn on_expired(&mut self, record: Record) {
+    pub(super) fn on_expired(&mut self, record: &Record) {
         if record.sibling.0 == 1 && record.sibling.1 > 1 {
-            self.first_expired.insert(record.key);
+            self.first_expired.insert(record.key.clone());
         }
     }
 

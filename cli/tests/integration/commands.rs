@@ -231,6 +231,19 @@ async fn records_that_expired_after_the_export_are_not_imported() {
     assert_eq!(fixture.value("k"), None);
 
     fixture.expect(0, &["put", "k", "before"]).await;
+    fixture.expect(0, &["import", "in.jsonl"]).await;
+    assert!(
+        fixture.value("k").is_some(),
+        "the file had no other record of the key"
+    );
+    fixture.write(
+        "repeated.jsonl",
+        record("earlier", "") + &record("old", expired),
+    );
+    fixture.expect(0, &["import", "repeated.jsonl"]).await;
+    assert_eq!(fixture.value("k"), None);
+
+    fixture.expect(0, &["put", "k", "before"]).await;
     let first = record("old", &format!("{expired},\"sibling\":1,\"siblings\":2"));
     let second = record("new", ",\"sibling\":2,\"siblings\":2");
     fixture.write("siblings.jsonl", first + &second);

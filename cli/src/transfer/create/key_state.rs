@@ -102,6 +102,7 @@ impl KeyState {
             }
             (WriteKind::Put | WriteKind::Overwrite, _) => Self::Absent,
             (WriteKind::Addition, earlier) => earlier,
+            (WriteKind::Delete, _) => return Ok(Self::Absent),
         };
 
         match (earlier, value_type) {
@@ -124,8 +125,13 @@ fn add_value(
     origin: &WriteOrigin,
 ) -> Result<KeyState, ApplyError> {
     let written_at_order = siblings.last().map_or(0, |last| last.written_at_order + 1);
+    // Equal siblings would otherwise be read as one value.
+    let derived = siblings
+        .iter()
+        .any(|sibling| sibling.value == record.payload);
     siblings.push(BackupVersion {
         written_at_order,
+        derived,
         ..origin.version(record.payload, record.header.expires_at_ms)
     });
 
@@ -249,7 +255,7 @@ impl<'a> ShardEntries<'a> {
         })
     }
 
-    /// Applies all records of the next key. The state is absent only after the last key.
+    /// Applies all records of the next key that has a value. The state is absent only after the last key.
     fn read_key(&mut self) -> Result<(Bytes, KeyState), Failure> {
         let read_error = |error| self.runs.file.read_error(&error);
         let mut state = KeyState::Absent;
@@ -262,7 +268,7 @@ impl<'a> ShardEntries<'a> {
                     ApplyError::Unsupported(problem) => unsupported_error(&key, &problem),
                 })?;
 
-            if self.merger.next_key() != Some(&key) {
+            if self.merger.next_key() != Some(&key) && !matches!(state, KeyState::Absent) {
                 return Ok((key, state));
             }
         }

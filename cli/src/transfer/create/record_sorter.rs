@@ -5,6 +5,7 @@ use std::ops::ControlFlow;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use bytes::Bytes;
 use meridian_client::Intent;
 
 use super::run_file::{RunWriter, SortedRuns};
@@ -12,7 +13,7 @@ use super::sort_record::{self, WriteKind};
 use crate::exit::Failure;
 use crate::transfer::import_stats::{FailedRecord, ImportStats, ImportUnit};
 use crate::transfer::import_writes::remaining_ttl;
-use crate::transfer::records::Record;
+use crate::transfer::records::{NAME_BYTES_MAX, Record};
 use crate::transfer::sibling_tracker::SiblingTracker;
 use crate::transfer::source::{EntrySink, ParsedEntry};
 
@@ -76,7 +77,16 @@ impl RecordSorter {
         match entry.record {
             Ok(Some(record)) if remaining_ttl(&record) == Some(Duration::ZERO) => {
                 self.stats.expired += 1;
-                self.siblings.on_expired(record);
+                self.siblings.on_expired(&record);
+                if record.replaces_key() && record.key.len() <= NAME_BYTES_MAX {
+                    let key_only = Record {
+                        value: Bytes::new(),
+                        fields: None,
+                        members: None,
+                        ..record
+                    };
+                    self.writer.push(&key_only, WriteKind::Delete)?;
+                }
             }
             Ok(Some(record)) => {
                 let kind = self.write_kind(&record);

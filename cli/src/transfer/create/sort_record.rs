@@ -27,6 +27,8 @@ pub(super) enum WriteKind {
     Overwrite,
     /// Adds a sibling, or a part of a collection.
     Addition,
+    /// Removes all versions, because the record has expired.
+    Delete,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,7 +41,7 @@ pub(super) enum ValueType {
 }
 
 impl WriteKind {
-    const ALL: [Self; 3] = [Self::Put, Self::Overwrite, Self::Addition];
+    const ALL: [Self; 4] = [Self::Put, Self::Overwrite, Self::Addition, Self::Delete];
 }
 
 impl ValueType {

@@ -158,10 +158,14 @@ fn later_record_replaces_the_value_its_type_and_its_expiry() {
 }
 
 #[test]
-fn expired_record_leaves_the_earlier_one() {
+fn expired_record_removes_the_earlier_one() {
     assert_eq!(
-        outcome(vec![value("k", "1"), until(1, value("k", "2"))]),
-        "1"
+        outcome(vec![
+            value("k", "1"),
+            until(1, value("k", "2")),
+            value("l", "3")
+        ]),
+        "3"
     );
     assert_eq!(
         outcome(vec![

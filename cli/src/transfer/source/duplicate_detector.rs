@@ -7,7 +7,7 @@ use std::hash::{BuildHasher as _, RandomState};
 const HASHES_MAX: usize = 4 << 20;
 
 #[derive(Debug, Default)]
-pub(super) struct DuplicateDetector {
+pub(in crate::transfer) struct DuplicateDetector {
     hashes: HashSet<u64>,
     hasher: RandomState,
 }
@@ -15,12 +15,16 @@ pub(super) struct DuplicateDetector {
 impl DuplicateDetector {
     /// Records `bytes`, and returns whether they were seen before. Only the first [`HASHES_MAX`]
     /// distinct strings are recorded.
-    pub(super) fn is_duplicate(&mut self, bytes: &[u8]) -> bool {
+    pub(in crate::transfer) fn is_duplicate(&mut self, bytes: &[u8]) -> bool {
         let hash = self.hasher.hash_one(bytes);
-        if self.hashes.len() < HASHES_MAX {
-            !self.hashes.insert(hash)
-        } else {
+        if self.is_full() {
             self.hashes.contains(&hash)
+        } else {
+            !self.hashes.insert(hash)
         }
+    }
+
+    pub(in crate::transfer) fn is_full(&self) -> bool {
+        self.hashes.len() >= HASHES_MAX
     }
 }

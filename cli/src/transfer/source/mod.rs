@@ -63,6 +63,7 @@ use crate::exit::Failure;
 
 pub(super) use byte_stats::END_OF_EXPORT;
 pub(super) use detect_format::DetectedFormat;
+pub(super) use duplicate_detector::DuplicateDetector;
 pub(super) use entry_receiver::EntryReceiver;
 pub(super) use export_tsv::AmbiguityDetector;
 use input::RawInput;

@@ -142,9 +142,8 @@ impl ValidationSummary {
                 self.digest = extend_digest(self.digest, &record);
                 let size = record.key.len() + record.value.len();
                 self.bytes += u64::try_from(size).unwrap_or(0);
-                self.duplicates += u64::from(
-                    record.sibling.0 <= 1 && record.part <= 1 && seen.is_duplicate(&record.key),
-                );
+                self.duplicates +=
+                    u64::from(record.replaces_key() && seen.is_duplicate(&record.key));
                 if self.sample.len() < PREVIEW_RECORDS_MAX {
                     self.sample.push(record);
                 }
