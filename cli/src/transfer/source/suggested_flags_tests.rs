@@ -95,6 +95,13 @@ async fn similar_file_that_is_read_correctly_is_accepted() {
         ("key,value,note\na,1,x\\\"y\n", "--ignore note", "a=1"),
         ("key,value\na,x\\\"y\n", "--escapes no", "a=x\\\"y"),
         ("key,value\n-,-\n", "", "-=-"),
+        ("key, value\na, 1\n", "", "a=1"),
+        ("key, value\na, 1\nb,2\n", "", "a=1 b=2"),
+        (
+            r#"{"Items":[{"key":"a","value":"1"}],"NextToken":""}"#,
+            "--under Items",
+            "a=1",
+        ),
         (pages, "--under Items --key pk --value name", "a=1"),
         (
             "{\"key\":\"a\",\"value\":\"1\"}\n",

@@ -14,6 +14,12 @@ use crate::transfer::source::parsed_entry::RECORD_BYTES_MAX;
 /// The fields with which DynamoDB and the AWS CLI end a result that has more pages.
 const CONTINUATION_FIELDS: [&str; 2] = ["LastEvaluatedKey", "NextToken"];
 
+/// Returns whether a continuation field says that there is no further page.
+fn is_empty(value: &RawValue) -> bool {
+    let compact: String = value.get().split_ascii_whitespace().collect();
+    matches!(compact.as_str(), "null" | "\"\"" | "{}")
+}
+
 /// The location of the records in a JSON document.
 ///
 /// The variant names are part of the `Debug` form of `DetectedFormat`, which is stored in resume
@@ -194,9 +200,9 @@ impl<'de> Visitor<'de> for &mut DocumentVisitor<'_, '_> {
                 continue;
             }
             let value: Box<RawValue> = object.next_value()?;
-            if matches!(self.layout, Layout::Under(_)) && under.is_some() && value.get() != "null" {
+            if matches!(self.layout, Layout::Under(_)) && under.is_some() {
                 let field = CONTINUATION_FIELDS.into_iter().find(|field| *field == name);
-                self.continuation = self.continuation.or(field);
+                self.continuation = self.continuation.or(field.filter(|_| !is_empty(&value)));
             }
             if under.is_none() || *self.layout == Layout::Kvs {
                 self.emit(Some(&name), &value)?;

@@ -303,8 +303,8 @@ fn detect_escapes(
     Ok(false)
 }
 
-/// Determines whether spaces around fields are removed. If a space follows every delimiter,
-/// including those in the header, it is considered part of the delimiter.
+/// Determines whether spaces around fields are removed. If a space follows every delimiter of the header, it is
+/// considered part of the delimiter. The other rows can get a file rejected, but never change how a row is read.
 fn detect_trim(
     stats: &TableStats,
     reading: &ParseArgs,
@@ -313,14 +313,17 @@ fn detect_trim(
     if let Some(explicit) = reading.trim {
         return Ok(explicit);
     }
-    let mut columns = stats.columns.iter().skip(1);
-    if !columns.any(ColumnStats::is_padded) {
-        return Ok(false);
-    }
-    let first = stats.first_rows.first().map(|row| row.fields.as_slice());
-    let mut names = first.unwrap_or_default().iter().skip(1);
-    if has_header && names.all(|name| name.is_padded) {
+
+    let names = stats
+        .first_rows
+        .first()
+        .and_then(|row| row.fields.get(1..))
+        .unwrap_or_default();
+    if has_header && !names.is_empty() && names.iter().all(|name| name.is_padded) {
         return Ok(true);
+    }
+    if !stats.columns.iter().skip(1).any(ColumnStats::is_padded) {
+        return Ok(false);
     }
     let message = "every value begins with a space; use --trim yes to remove spaces around fields, or --trim no to keep them";
     Err(Ambiguity::new(message).or_each("--trim", &["yes", "no"]))
