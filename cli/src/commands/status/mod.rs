@@ -429,6 +429,7 @@ pub(crate) async fn health(app: &mut App<'_>) -> CommandResult {
         }
     }
     let statuses = results.iter().filter_map(|(_, result)| status_of(result));
+
     let is_access_uniform = report_access_mismatches(app, statuses);
     if all_serving && is_access_uniform {
         Ok(CommandStatus::Success)
@@ -437,11 +438,15 @@ pub(crate) async fn health(app: &mut App<'_>) -> CommandResult {
     }
 }
 
-/// Prints the security settings on which the nodes disagree, and returns whether they agree on all.
+/// Prints the security settings that are open or on which the nodes disagree, and returns whether they agree on all.
 fn report_access_mismatches<'a>(
     app: &mut App<'_>,
-    statuses: impl Iterator<Item = &'a wire::StatusResponse>,
+    statuses: impl Iterator<Item = &'a wire::StatusResponse> + Clone,
 ) -> bool {
+    if let Some(warning) = statuses.clone().find_map(tls_warnings::open_cluster) {
+        app.out.hint(warning);
+    }
+
     let mismatches = access_mismatches(statuses);
     for mismatch in &mismatches {
         app.out

@@ -41,6 +41,14 @@ pub(in crate::commands) fn warnings(
     lines
 }
 
+/// Returns a warning if roles and deletions of users can be bypassed with a certificate for another name.
+pub(super) fn open_cluster(status: &wire::StatusResponse) -> Option<&'static str> {
+    (status.has_users() && status.grants == "by-certificate" && status.tls != "off").then_some(
+        "warning: the cluster has users, but a certificate whose name is not a user can still read and write every key. To deny it, \
+         create a user for each application, then set grants = \"required\" on every node",
+    )
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

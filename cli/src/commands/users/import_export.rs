@@ -130,7 +130,14 @@ async fn send_changes(
             applied.push(change!(admin, role_grant, request));
         }
     }
-    for user in &exported.users {
+
+    // Importing another operator would make the caller a user with other settings than those in the file.
+    let caller = admin
+        .any_node(|node: NodeAdmin| async move { node.whoami(wire::WhoamiRequest {}).await })
+        .await?;
+    let mut users: Vec<_> = exported.users.iter().collect();
+    users.sort_by_key(|user| user.name != caller.user);
+    for user in users {
         let request = wire::UserImportRequest {
             user: Some(user.into()),
         };

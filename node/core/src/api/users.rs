@@ -82,4 +82,6 @@ pub enum UsersRequest {
         /// The user's name.
         user: String,
     },
+    /// Makes a cluster that has no user deny unknown names, as if it had one.
+    DenyUnknownNames,
 }

@@ -7,12 +7,12 @@ use serde::Deserialize;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum GrantPolicy {
-    /// The client has the permissions of its certificate's kind, unless the cluster requires grants.
+    /// The client has the permissions of its certificate's kind, unless the cluster has users or requires grants.
     #[default]
     ByCertificate,
     /// The client has no permissions. Once every member has this setting, the cluster requires grants.
     Required,
-    /// Like `ByCertificate`. Once every member has this setting, the cluster stops requiring grants.
+    /// Like `ByCertificate`. Once every member has this setting, the cluster admits such clients.
     ///
     /// The default cannot have this meaning, because it is also the setting of a node whose operator
     /// has forgotten the key.

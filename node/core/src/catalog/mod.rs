@@ -111,6 +111,9 @@ pub struct Catalog {
     pub copies: ZoneCopies,
     /// Whether every node denies a certificate that has no grant, whatever its own configuration.
     pub grants_required: bool,
+    /// Whether every node denies a certificate whose name is not a user. Unlike `grants_required`, it leaves
+    /// callers without TLS alone.
+    pub denies_unknown_names: bool,
     /// The groups of `async` keyspaces that have lost writes, by lineage.
     pub losses: BTreeMap<KeyspaceId, KeyspaceLosses>,
     /// The requests per second that each node accepts from a user, by the user's name.

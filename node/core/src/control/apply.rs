@@ -79,7 +79,7 @@ pub(super) fn apply(catalog: &mut Catalog, op: ControlOp) -> Result<Response, Er
         ControlOp::Wan { change, .. } => wan_settings::apply(catalog, &change)?,
         ControlOp::Verdict(verdict) => node_failures::apply_verdict(catalog, verdict),
         ControlOp::ReplaceReplica(plan) => replica_replacement::start_replacement(catalog, plan),
-        ControlOp::RequireGrants(required) => catalog.grants_required = required,
+        ControlOp::RequireGrants(required) => catalog.require_grants(required),
         ControlOp::Leaders(change) => catalog.change_leaders(change)?,
         // Unreachable: users are stored outside the catalog, and the caller handles these commands.
         ControlOp::Users(_) | ControlOp::SetQuota(_) => {}

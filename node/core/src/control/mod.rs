@@ -172,7 +172,7 @@ pub(crate) enum ControlOp {
     ReplaceReplica(ReplacementPlan),
     /// Like `Bootstrap`, with the catalog in its stored form, which has the fields of all levels.
     BootstrapRecord(Vec<u8>),
-    /// Makes every node require grants, or leaves that to each node's own setting again.
+    /// Makes every node require grants, or leaves all access without a user to each node's own setting again.
     RequireGrants(bool),
     /// Sets or removes a size quota or a rate limit.
     SetQuota(QuotaChange),
@@ -345,8 +345,16 @@ impl ControlState {
 
     fn change_users(&mut self, request: UsersRequest) -> Result<Response, Error> {
         let mut users = Users::clone(&self.users);
+        let denies = self.catalog.starts_denying_unknown_names(&users, &request);
         users::apply_request(&mut users, &self.catalog, request)?;
         self.set_users(users);
+
+        if denies {
+            self.set_catalog(Catalog {
+                denies_unknown_names: true,
+                ..Catalog::clone(&self.catalog)
+            });
+        }
         if let Some(catalog) = quotas::without_deleted_users(&self.catalog, &self.users) {
             self.set_catalog(catalog);
         }

@@ -16,12 +16,27 @@ fn invalid_argument(message: String) -> Error {
 }
 
 impl Catalog {
+    pub(super) const fn require_grants(&mut self, required: bool) {
+        self.grants_required = required;
+        self.denies_unknown_names &= required;
+    }
+
     /// Returns the users and roles that would result from `request`, without applying it, or the
     /// error with which it would be rejected.
     pub fn users_after(&self, users: &Users, request: UsersRequest) -> Result<Users, Error> {
         let mut after = users.clone();
         apply_request(&mut after, self, request)?;
         Ok(after)
+    }
+
+    /// Returns whether `request` makes the cluster deny certificates whose name is not a user. A cluster that had
+    /// users before that rule existed stays open, because its applications may rely on that.
+    pub fn starts_denying_unknown_names(&self, users: &Users, request: &UsersRequest) -> bool {
+        matches!(
+            request,
+            UsersRequest::UserCreate { .. } | UsersRequest::DenyUnknownNames
+        ) && self.level >= FeatureLevel::SAFE_DEFAULTS
+            && users.users.values().all(|user| user.deleted)
     }
 }
 
@@ -52,6 +67,7 @@ pub(super) fn apply_request(
             let user = user_mut(&mut after, &user)?;
             user.revocation_number = user.revocation_number.max(life.saturating_add(1));
         }
+        UsersRequest::DenyUnknownNames => {}
         UsersRequest::UserDelete { user } => {
             // A client with a certificate can authenticate without a user record, so deleting a
             // name that was never created must also block that name.

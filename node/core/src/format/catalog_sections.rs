@@ -31,6 +31,7 @@ const BUSY_NODES: u16 = 9;
 const HISTORY_LENGTHS: u16 = 10;
 const STRICT_ZONES: u16 = 11;
 const SETTINGS: u16 = 12;
+const DENIES_UNKNOWN_NAMES: u16 = 13;
 
 /// The encoded sections of a catalog, by number.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -56,6 +57,7 @@ impl CatalogSections {
     pub(super) fn of(catalog: &Catalog, columns: &Lineages) -> Self {
         let mut sections = Self::default();
         sections.insert(GRANTS_REQUIRED, &catalog.grants_required);
+        sections.insert(DENIES_UNKNOWN_NAMES, &catalog.denies_unknown_names);
         sections.insert(ZONE_COPIES, &catalog.copies);
         sections.insert(LOSSES, &catalog.losses);
         sections.insert(USER_RATES, &catalog.user_rates);
@@ -96,6 +98,7 @@ impl CatalogSections {
         for (number, bytes) in &self.0 {
             match *number {
                 GRANTS_REQUIRED => catalog.grants_required = record::decode_body(bytes)?,
+                DENIES_UNKNOWN_NAMES => catalog.denies_unknown_names = record::decode_body(bytes)?,
                 ZONE_COPIES => catalog.copies = record::decode_body(bytes)?,
                 HASH_TAGS => {
                     for lineage in record::decode_body::<Vec<KeyspaceId>>(bytes)? {

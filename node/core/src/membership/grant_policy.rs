@@ -16,20 +16,28 @@ pub(super) fn due_change(
     catalog: &Catalog,
     announcements: &BTreeMap<NodeId, VersionAnnouncement>,
 ) -> Option<bool> {
-    let needed = if catalog.grants_required {
-        GrantPolicy::Optional
-    } else {
-        GrantPolicy::Required
-    };
     // A node that has not joined yet inherits the policy, whatever its setting.
-    let nodes = catalog.nodes.iter();
-    let mut members = nodes.filter(|(_, record)| !record.is_pending_join());
-    let is_unanimous = members.all(|(node, _)| {
-        let announced = announcements.get(node);
-        announced.is_some_and(|announced| announced.grants == needed)
-    });
+    let is_unanimous = |setting| {
+        let mut members = catalog
+            .nodes
+            .iter()
+            .filter(|(_, record)| !record.is_pending_join());
+        members.all(|(node, _)| {
+            announcements
+                .get(node)
+                .is_some_and(|announced| announced.grants == setting)
+        })
+    };
+
     // Before the bootstrap, there are no members.
-    (is_unanimous && catalog.revision > 0).then_some(!catalog.grants_required)
+    if catalog.revision == 0 {
+        return None;
+    }
+    if !catalog.grants_required && is_unanimous(GrantPolicy::Required) {
+        return Some(true);
+    }
+    let is_restricted = catalog.grants_required || catalog.denies_unknown_names;
+    (is_restricted && is_unanimous(GrantPolicy::Optional)).then_some(false)
 }
 
 #[cfg(test)]
@@ -86,6 +94,16 @@ mod tests {
         let mut awaiting = catalog(false);
         awaiting.nodes.get_mut(&NodeId(2)).unwrap().generation = 1;
         assert_eq!(change(&awaiting, &[Required, ByCertificate]), Some(true));
+    }
+
+    #[test]
+    fn unknown_names_are_admitted_again_only_when_all_members_call_for_it() {
+        let denying = Catalog {
+            denies_unknown_names: true,
+            ..catalog(false)
+        };
+        assert_eq!(change(&denying, &[Optional, ByCertificate]), None);
+        assert_eq!(change(&denying, &[Optional, Optional]), Some(false));
     }
 
     #[test]

@@ -121,7 +121,7 @@ impl UserDirectory {
         Arc::clone(&self.rules.borrow().users)
     }
 
-    pub(super) fn policy(&self) -> ClusterPolicy {
+    pub(crate) fn policy(&self) -> ClusterPolicy {
         self.rules.borrow().policy
     }
 
@@ -130,7 +130,8 @@ impl UserDirectory {
         match (self.policy(), self.setting) {
             (ClusterPolicy::Unknown, _) => "",
             (ClusterPolicy::GrantsRequired, _) => "required-by-cluster",
-            (ClusterPolicy::PerNode, GrantPolicy::Required) => "required",
+            (_, GrantPolicy::Required) => "required",
+            (ClusterPolicy::KnownNames, _) => "known-names",
             (ClusterPolicy::PerNode, GrantPolicy::ByCertificate | GrantPolicy::Optional) => {
                 "by-certificate"
             }
@@ -142,14 +143,16 @@ impl UserDirectory {
         self.permissions_under(caller, users, self.policy())
     }
 
-    fn permissions_under(
+    pub(crate) fn permissions_under(
         &self,
         caller: &Caller,
         users: &Users,
         policy: ClusterPolicy,
     ) -> Permissions {
-        let grants_required =
-            self.setting == GrantPolicy::Required || policy == ClusterPolicy::GrantsRequired;
+        let denies_name = policy == ClusterPolicy::KnownNames && caller.identity().is_some();
+        let grants_required = self.setting == GrantPolicy::Required
+            || policy == ClusterPolicy::GrantsRequired
+            || denies_name;
         let permissions = self.for_caller(caller, users, grants_required);
 
         // No user or role can give access to a denied caller that has no name.

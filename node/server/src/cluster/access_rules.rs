@@ -19,13 +19,15 @@ pub struct AccessRules {
 }
 
 /// Whether the cluster requires grants, according to this node's catalog.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ClusterPolicy {
     /// The node has not joined yet, so neither the policy nor the users are known.
     #[default]
     Unknown,
     /// Each node follows its own `grants` setting.
     PerNode,
+    /// Like `PerNode`, but every node denies a certificate whose name is not a user.
+    KnownNames,
     /// Every node requires grants.
     GrantsRequired,
 }
@@ -41,6 +43,7 @@ impl ClusterPolicy {
             record.map_or_else(|| catalog.has_removed(node), |own| !own.is_pending_join());
         match (has_joined, catalog.grants_required) {
             (false, _) => Self::Unknown,
+            (true, false) if catalog.denies_unknown_names => Self::KnownNames,
             (true, false) => Self::PerNode,
             (true, true) => Self::GrantsRequired,
         }

@@ -143,7 +143,9 @@ impl ClusterState {
         });
         if policy == ClusterPolicy::GrantsRequired {
             tracing::info!(target: "audit", "the cluster requires grants");
-        } else if previous == ClusterPolicy::GrantsRequired {
+        } else if policy == ClusterPolicy::KnownNames {
+            tracing::info!(target: "audit", "the cluster denies certificates whose name is not a user");
+        } else if previous > ClusterPolicy::PerNode {
             tracing::info!(target: "audit", "the cluster no longer requires grants");
         }
     }

@@ -69,7 +69,7 @@ pub(crate) fn grant_from_wire(
     })
 }
 
-/// Returns the user that `request` changes, or `None` if it changes a role.
+/// Returns the user that `request` changes, if it changes one.
 pub(crate) fn target_user(request: &UsersRequest) -> Option<&str> {
     match request {
         UsersRequest::UserCreate { user, .. }
@@ -80,7 +80,8 @@ pub(crate) fn target_user(request: &UsersRequest) -> Option<&str> {
         UsersRequest::RoleCreate { .. }
         | UsersRequest::RoleDelete { .. }
         | UsersRequest::Grant(_)
-        | UsersRequest::Revoke(_) => None,
+        | UsersRequest::Revoke(_)
+        | UsersRequest::DenyUnknownNames => None,
     }
 }
 

@@ -160,6 +160,7 @@ fn is_known_section(number: u8) -> bool {
 
 fn catalog_sections(records: &mut Records) {
     records.catalog_section(1, |catalog| catalog.grants_required = true);
+    records.catalog_section(13, |catalog| catalog.denies_unknown_names = true);
     records.catalog_section(2, |catalog| catalog.copies = generate(0));
     records.catalog_section(3, |catalog| {
         catalog

@@ -51,8 +51,7 @@ impl AdminService {
             Some(NodeFault::DiskStalled | NodeFault::CoreHung) => (None, None, Vec::new()),
             Some(_) | None => self.query_cores(&catalog, timeout).await,
         };
-        let cores_unresponsive = groups.is_none();
-        let groups = groups.unwrap_or_default();
+        let (cores_unresponsive, groups) = (groups.is_none(), groups.unwrap_or_default());
 
         let backlog = peer_status::zone_backlogs(&self.calls, &catalog, &groups).await;
         let (disk_free_bytes, disk_total_bytes) = calls.metrics.disk_space();
@@ -91,6 +90,7 @@ impl AdminService {
             lacks_cluster_time: !calls.cluster.clock.is_certain(),
             tls: self.tls.mode.as_str().to_owned(),
             grants: self.user_directory.enforced_policy().to_owned(),
+            has_users: Some(!self.user_directory.users().users.is_empty()),
             certificate_ends_ms: self.tls.expiry_ms().unwrap_or_default(),
             certificate_trouble: self.tls.cert_error(),
             copies: replicas.map(|replicas| replica_health_to_wire(&catalog, &replicas)),

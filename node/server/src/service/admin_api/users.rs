@@ -19,7 +19,7 @@ use super::catalog_change::{self, Resend};
 use super::{AdminCtx, authorize_operator, user_import};
 use crate::access::{Caller, Principal, RemoteInfo};
 use crate::api_error::ApiError;
-use crate::cluster::access_rules::AccessRules;
+use crate::cluster::access_rules::{AccessRules, ClusterPolicy};
 use crate::convert::users as convert;
 use crate::service::AdminService;
 use crate::service::keyspace_lookup::lookup_error;
@@ -109,52 +109,98 @@ impl AdminService {
         self.user_directory.users()
     }
 
-    /// Rejects `changes` if they would remove the caller's own permission to manage users, because
-    /// the caller may be the last user who has it. Only the combined result of all changes is
-    /// checked.
-    fn check_no_lockout(
+    /// Returns `changes` with what it takes to keep the caller's permission to manage users, because the caller
+    /// may be the last one who has it. An operator whose certificate is not a user becomes one first. Any other
+    /// caller who would lose the permission is rejected.
+    fn prevent_lockout(
         &self,
-        changes: &[UsersRequest],
+        changes: Vec<UsersRequest>,
         principal: Option<&Principal>,
-    ) -> Result<(), ApiError> {
-        let Some(principal) = principal else {
-            return Ok(());
+    ) -> Result<Vec<UsersRequest>, ApiError> {
+        let Some(caller) = principal
+            .map(Principal::caller)
+            .filter(|caller| self.is_lockout(caller, &changes))
+        else {
+            return Ok(changes);
         };
-        let users = self.users();
-        let can_manage = |users: &Users| {
-            self.user_directory
-                .permissions_for(principal.caller(), users)
-                .is_cluster_admin()
+
+        let name = caller.name().unwrap_or("USER");
+        let is_target = changes
+            .iter()
+            .any(|change| convert::target_user(change) == Some(name));
+        let is_unregistered = caller.identity().is_some() && !self.users().users.contains_key(name);
+        let register = UsersRequest::UserCreate {
+            user: name.to_owned(),
+            roles: ["operator".to_owned()].into(),
         };
-        let after = apply_all(&self.calls.cluster.catalog(), &users, changes);
-        // An invalid change passes this check. It is rejected later, where it is validated, with
-        // the specific reason.
-        let is_lockout = after.is_ok_and(|after| can_manage(&users) && !can_manage(&after));
-        if !is_lockout {
-            return Ok(());
+        let extended = [&[register][..], &changes].concat();
+        if is_unregistered && !is_target && !self.is_lockout(caller, &extended) {
+            return Ok(extended);
         }
-        let name = principal.caller().name().unwrap_or("USER");
         Err(ApiError::invalid(
             "INVALID_ARGUMENT",
-            lockout_message(name, changes),
+            lockout_message(name, &changes),
         ))
+    }
+
+    /// Returns whether `changes`, taken together, remove the permission of `caller` to manage users. An invalid
+    /// change is rejected later, where it is validated, with the specific reason.
+    fn is_lockout(&self, caller: &Caller, changes: &[UsersRequest]) -> bool {
+        let (catalog, users, directory) = (
+            self.calls.cluster.catalog(),
+            self.users(),
+            &self.user_directory,
+        );
+        let mut policy = directory.policy();
+        if changes
+            .iter()
+            .any(|change| catalog.starts_denying_unknown_names(&users, change))
+        {
+            policy = policy.max(ClusterPolicy::KnownNames);
+        }
+
+        directory.permissions_for(caller, &users).is_cluster_admin()
+            && apply_all(&catalog, &users, changes).is_ok_and(|after| {
+                !directory
+                    .permissions_under(caller, &after, policy)
+                    .is_cluster_admin()
+            })
     }
 
     async fn change_users(
         &self,
         change: UsersRequest,
+        ctx: UserChangeCtx,
+    ) -> RpcResult<pb::AccessResponse> {
+        self.change_users_in_steps(vec![change], ctx).await
+    }
+
+    async fn change_users_in_steps(
+        &self,
+        changes: Vec<UsersRequest>,
         (principal, ctx): UserChangeCtx,
     ) -> RpcResult<pb::AccessResponse> {
-        let changes = std::slice::from_ref(&change);
-        self.check_no_lockout(changes, principal.as_ref())
+        let changes = self
+            .prevent_lockout(changes, principal.as_ref())
             .map_err(to_status)?;
-        let response = self.apply_user_change(change, ctx).await;
-        response.map(Response::new).map_err(to_status)
+
+        let mut last = pb::AccessResponse {
+            revision: self.users().revision,
+            ..pb::AccessResponse::default()
+        };
+        for (step, change) in changes.into_iter().enumerate() {
+            last = match self.apply_user_change(change, ctx).await {
+                Ok(response) => response,
+                Err(error) if step == 0 => return Err(to_status(error)),
+                Err(error) => return Err(to_status(error.after_possible_effect())),
+            };
+        }
+        Ok(Response::new(last))
     }
 
     /// Applies a change to users or roles, and returns once every reachable node enforces it. Does
     /// not check whether the caller would lose their own permission to manage users.
-    async fn apply_user_change(
+    pub(super) async fn apply_user_change(
         &self,
         change: UsersRequest,
         (authorized, timeout): AdminCtx,
@@ -400,28 +446,13 @@ impl UsersService for AdminService {
         &self,
         request: Request<pb::UserImportRequest>,
     ) -> RpcResult<pb::AccessResponse> {
-        let (principal, ctx) = authorize_change(&request)?;
+        let ctx = authorize_change(&request)?;
         require_private_channel(&request)?;
         let exported = request.into_inner().user.unwrap_or_default();
-        let mut last = pb::AccessResponse {
-            revision: self.users().revision,
-            ..pb::AccessResponse::default()
-        };
         let existing = self.users().users.get(&exported.name).cloned();
         let changes =
             user_import::import_requests(existing.as_ref(), exported).map_err(to_status)?;
-        // Check all steps together, because one step may remove a permission that the next one
-        // restores.
-        self.check_no_lockout(&changes, principal.as_ref())
-            .map_err(to_status)?;
-        for (step, change) in changes.into_iter().enumerate() {
-            last = match self.apply_user_change(change, ctx).await {
-                Ok(response) => response,
-                Err(error) if step == 0 => return Err(to_status(error)),
-                Err(error) => return Err(to_status(error.after_possible_effect())),
-            };
-        }
-        Ok(Response::new(last))
+        self.change_users_in_steps(changes, ctx).await
     }
 }
 
