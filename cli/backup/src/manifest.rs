@@ -54,6 +54,9 @@ pub struct Manifest {
     /// The id of that cluster. Earlier releases did not record it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster_id: Option<String>,
+    /// Whether that cluster had users, including deleted ones. Earlier releases did not record it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub has_users: Option<bool>,
     /// The [`key_fingerprint`] of each key for which the manifest and all of its objects are
     /// encrypted. Empty if they are not encrypted, and in the manifests of earlier releases.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
@@ -256,6 +259,7 @@ impl Manifest {
             id,
             cluster,
             cluster_id: None,
+            has_users: None,
             encryption_keys: BTreeSet::new(),
             release: env!("CARGO_PKG_VERSION").to_owned(),
             all,

@@ -226,6 +226,9 @@ pub(crate) struct RestoreArgs {
     /// Start even if the backup seems too large for the disks. The restore still pauses before a disk runs full
     #[arg(long)]
     pub(crate) skip_space_check: bool,
+    /// Let any valid certificate read and write the data, even if the backup's cluster had users
+    #[arg(long)]
+    pub(crate) allow_unknown_names: bool,
     /// With --all, create the keyspaces even if the backup has no keys to restore
     #[arg(long, conflicts_with = "name")]
     pub(crate) allow_empty: bool,

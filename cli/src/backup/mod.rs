@@ -14,6 +14,7 @@
 //! Start with `create` (waits for replication, takes a snapshot and copies its shards), then read
 //! `shard_reader` (merges a shard's full and incremental backups) and `restore`.
 
+mod access_rule;
 mod cluster;
 mod cluster_choice;
 mod create;

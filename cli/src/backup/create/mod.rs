@@ -53,6 +53,9 @@ async fn create_one(
     let started_at = Instant::now();
     let client = app.client().await?;
     let cluster = ClusterOverview::fetch(&client.admin()).await?;
+    let has_users = super::access_rule::fetch_status(&client.admin())
+        .await?
+        .has_users;
     let keyspaces = cluster.select_keyspaces(&args.keyspaces)?;
     if keyspaces.is_empty() {
         return Err(Failure::other(
@@ -103,7 +106,7 @@ async fn create_one(
     let CopiedKeyspaces { keyspaces, missing } = copied;
     let mut manifest =
         Manifest::new(started.id, cluster.name, all, keyspaces).with_missing(missing);
-    manifest.cluster_id = cluster.id;
+    (manifest.cluster_id, manifest.has_users) = (cluster.id, has_users);
     manifest.encryption_keys = dest.key_fingerprints();
     commit(app, &dest, &manifest).await?;
     record_destination(app, location, &manifest);

@@ -30,6 +30,8 @@ mod zone_sender;
 
 use std::time::Instant;
 
+use meridian_backup::Manifest;
+
 pub(crate) use self::hidden_keyspace::HiddenKeyspace;
 pub(crate) use self::keyspace_loader::{KeyspaceLoader, LoadOptions, ShardSource};
 use self::load_keyspace::LoadedKeyspace;
@@ -42,6 +44,7 @@ pub(crate) use self::settings::RestoredSettings;
 pub(crate) use self::space_check::report_pauses;
 pub(crate) use self::target_cluster::{TargetCluster, explain_abandoned};
 pub(crate) use self::version_filter::TtlPolicy;
+use super::access_rule;
 use super::dest::BackupDestination;
 use crate::app::App;
 use crate::args::RestoreArgs;
@@ -62,7 +65,7 @@ pub(crate) async fn run(app: &mut App<'_>, args: RestoreArgs) -> CommandResult {
     if args.all {
         warn_unused_options(app.out, &args.policy, &manifest);
     }
-    let target = TargetCluster::connect(app).await?;
+    let target = connect(app, &args, &manifest).await?;
     let plans = plans::build(&args, &manifest, &target)?;
     Box::pin(check_target(app, &target, &plans, &args)).await?;
     let options = LoadOptions {
@@ -109,6 +112,25 @@ pub(crate) async fn run(app: &mut App<'_>, args: RestoreArgs) -> CommandResult {
         (true, false) => Ok(CommandStatus::Success),
     };
     super::conclude(printed, outcome)
+}
+
+async fn connect(
+    app: &mut App<'_>,
+    args: &RestoreArgs,
+    backup: &Manifest,
+) -> Result<TargetCluster, Failure> {
+    let mut target = TargetCluster::connect(app).await?;
+    let status = access_rule::fetch_status(&target.client.admin()).await?;
+    target.denies_unknown_names = !args.allow_unknown_names
+        && access_rule::must_deny(backup, target.cluster.id.as_deref(), &status);
+
+    if target.denies_unknown_names && status.tls != "off" && !status.has_users() {
+        app.out.hint(
+            "note: backups omit users, so after the restore only operator certificates have access until you run `kv user import` or \
+             `kv user create`",
+        );
+    }
+    Ok(target)
 }
 
 /// Checks that the cluster has the names and the disk space for `plans`.

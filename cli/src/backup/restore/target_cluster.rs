@@ -30,6 +30,8 @@ pub(crate) struct TargetCluster {
     nodes: ZoneNodes,
     /// The zones in which no node responds.
     unreachable_zones: Vec<String>,
+    /// Whether the cluster must deny unknown names before it gets any data.
+    pub(super) denies_unknown_names: bool,
 }
 
 impl TargetCluster {
@@ -39,6 +41,7 @@ impl TargetCluster {
         Ok(Self {
             unreachable_zones: zone_nodes::unreachable_zones(&client.admin(), &cluster.zones).await,
             nodes: ZoneNodes::new(&client.admin(), &client.zone()),
+            denies_unknown_names: false,
             cluster,
             client,
         })
@@ -110,6 +113,7 @@ impl TargetCluster {
             policy: Some(policy.clone()),
             settings: settings.requested.clone(),
             backed_up_settings: settings.backed_up.clone(),
+            deny_unknown_names: self.denies_unknown_names,
         };
         let call = |node: NodeAdmin| {
             let request = request.clone();

@@ -293,6 +293,7 @@ impl MockNodeState {
             key: key.clone().into(),
             context: context_of(siblings),
             siblings: siblings.clone(),
+            ..Default::default()
         });
         let entries = entries.collect();
         let next = found.next().map_or_else(Vec::new, |(key, _)| key.clone());
@@ -578,8 +579,14 @@ impl Admin for MockNode {
         Ok(Response::new(admin::KeyspaceDeleteResponse {}))
     }
 
+    async fn status(&self, _: Request<admin::StatusRequest>) -> UnaryResult<admin::StatusResponse> {
+        Ok(Response::new(admin::StatusResponse {
+            has_users: Some(false),
+            ..admin::StatusResponse::default()
+        }))
+    }
+
     not_served! {
-        status: admin::StatusRequest => admin::StatusResponse;
         mirror: admin::MirrorRequest => admin::MirrorResponse;
         keyspace_alter: admin::KeyspaceAlterRequest => admin::KeyspaceAlterResponse;
         upgrade_finish: admin::UpgradeFinishRequest => admin::UpgradeFinishResponse;

@@ -9,6 +9,7 @@ use meridian_core::api::request::{
     Response as CoreResponse, ShardRequest,
 };
 use meridian_core::api::transaction::ViewHandle;
+use meridian_core::api::users::UsersRequest;
 use meridian_core::catalog::conflict_policy::ConflictPolicy;
 use meridian_core::catalog::users::Permission;
 use meridian_core::catalog::{Catalog, Keyspace};
@@ -215,6 +216,11 @@ impl AdminService {
             policy,
             local_zone: self.calls.cluster.local.zone,
         };
+
+        if request.deny_unknown_names {
+            self.apply_user_change(UsersRequest::DenyUnknownNames, (authorized, timeout))
+                .await?;
+        }
 
         let begin = KeyspaceChange::restore(create)
             .with_settings(settings)
