@@ -73,6 +73,7 @@ pub(crate) async fn create_user(admin: &Admin) -> Result<(), Error> {
     let password = wire::UserPasswordRequest {
         user: USER.to_owned(),
         password: USER.to_owned(),
+        allow_anonymous: true,
     };
     admin_request!(admin, user_password, password)?;
     Ok(())

@@ -13,7 +13,7 @@ class Users(ClusterTest):
         super().setUpClass()
         ensure_keyspace("orders")
         kv("user", "create", USER, "--role", "reader")
-        kv("user", "password", USER, "--from", __file__)
+        kv("user", "password", USER, "--from", __file__, "--allow-anonymous")
         with open(__file__, encoding="utf-8") as file:
             cls.password = file.readline().rstrip("\n")
 

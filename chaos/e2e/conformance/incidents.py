@@ -133,7 +133,7 @@ def create_tenants(cluster, orders_mode):
     password.write_text(tenants.PASSWORD)
     for user in tenants.KEYSPACES:
         cluster.kv("user", "create", user, "--role", "writer")
-        cluster.kv("user", "password", user, "--from", str(password))
+        cluster.kv("user", "password", user, "--from", str(password), "--allow-anonymous")
     cluster.wait_until_healthy()
 
 

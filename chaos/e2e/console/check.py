@@ -159,7 +159,7 @@ def main() -> None:
     kv("role", "create", "clerk")
     kv("role", "grant", "clerk", "read", "-k", "default", "--prefix", "shop/")
     kv("user", "create", "rita", "--role", "clerk")
-    kv("user", "password", "rita", "--from", "-", text="a long password\n")
+    kv("user", "password", "rita", "--from", "-", "--allow-anonymous", text="a long password\n")
     page.driver.find_element(By.NAME, "user").send_keys("rita")
     page.driver.find_element(By.NAME, "password").send_keys("a long password\n")
     page.until("rita has come in", lambda: "user rita" in page.text())

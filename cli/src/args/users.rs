@@ -96,6 +96,9 @@ pub(crate) enum UserCommand {
     Import {
         /// File to read, or `-` for standard input
         file: PathBuf,
+        /// Go ahead even if callers without a password have all permissions, because TLS is not required
+        #[arg(long)]
+        allow_anonymous: bool,
     },
     /// Add roles to a user or remove roles from a user
     Roles {
@@ -125,6 +128,9 @@ pub(crate) enum UserCommand {
         /// Remove the user's password
         #[arg(long, conflicts_with = "from")]
         remove: bool,
+        /// Go ahead even if callers without a password have all permissions, because TLS is not required
+        #[arg(long)]
+        allow_anonymous: bool,
     },
     /// Revoke all certificates issued to a user so far
     Revoke {

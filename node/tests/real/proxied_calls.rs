@@ -202,6 +202,7 @@ async fn login_has_its_roles_on_every_node_and_ends_with_its_password() {
     let change = pb::UserPasswordRequest {
         user: "alice".to_owned(),
         password: "another-long-password".to_owned(),
+        allow_anonymous: true,
     };
     builder.connect().await.unwrap().admin().nodes()[0]
         .user_password(change)

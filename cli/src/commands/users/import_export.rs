@@ -74,13 +74,25 @@ fn read_export(file: &Path) -> Result<UsersFile, Failure> {
 
 /// Imports the users, roles and grants that the cluster does not have yet. Running an interrupted
 /// import again completes it.
-pub(super) async fn import(app: &mut App<'_>, admin: &Admin, file: &Path) -> CommandResult {
+pub(super) async fn import(
+    app: &mut App<'_>,
+    admin: &Admin,
+    file: &Path,
+    allow_anonymous: bool,
+) -> CommandResult {
     let exported = read_export(file)?;
     reject_conflicts(&exported, &fetch_export(admin).await?)?;
     reject_unknown_keyspaces(admin, &exported).await?;
 
     let mut applied = Vec::new();
-    match Box::pin(send_changes(admin, &exported, &mut applied)).await {
+    match Box::pin(send_changes(
+        admin,
+        &exported,
+        allow_anonymous,
+        &mut applied,
+    ))
+    .await
+    {
         Ok(()) => {}
         Err(failure) if applied.is_empty() => return Err(failure),
         Err(failure) => {
@@ -116,6 +128,7 @@ pub(super) async fn import(app: &mut App<'_>, admin: &Admin, file: &Path) -> Com
 async fn send_changes(
     admin: &Admin,
     exported: &UsersFile,
+    allow_anonymous: bool,
     applied: &mut Vec<wire::AccessResponse>,
 ) -> Result<(), Failure> {
     for role in &exported.roles {
@@ -136,10 +149,11 @@ async fn send_changes(
         .any_node(|node: NodeAdmin| async move { node.whoami(wire::WhoamiRequest {}).await })
         .await?;
     let mut users: Vec<_> = exported.users.iter().collect();
-    users.sort_by_key(|user| user.name != caller.user);
+    users.sort_by_key(|user| user.name != caller.name);
     for user in users {
         let request = wire::UserImportRequest {
             user: Some(user.into()),
+            allow_anonymous,
         };
         applied.push(change!(admin, user_import, request));
     }

@@ -66,7 +66,10 @@ pub(crate) async fn run(app: &mut App<'_>, command: UserCommand) -> CommandResul
         UserCommand::List => list_users(app, &admin).await,
         UserCommand::Limit { name, rate } => rate_limits::set(app, &admin, &name, rate).await,
         UserCommand::Export { file } => import_export::export(app, &admin, file.as_deref()).await,
-        UserCommand::Import { file } => Box::pin(import_export::import(app, &admin, &file)).await,
+        UserCommand::Import {
+            file,
+            allow_anonymous,
+        } => Box::pin(import_export::import(app, &admin, &file, allow_anonymous)).await,
         UserCommand::Check {
             name,
             right,
@@ -90,29 +93,18 @@ pub(crate) async fn run(app: &mut App<'_>, command: UserCommand) -> CommandResul
         UserCommand::Roles { name, add, remove } => {
             change_roles(app, &admin, name, add, remove).await
         }
-        UserCommand::Password { name, from, remove } => {
-            let (password, line) = if remove {
-                (String::new(), "no longer has a password")
-            } else {
-                (password::read_new(from.as_deref())?, "has a new password")
-            };
-            let user = name.clone();
-            let request = wire::UserPasswordRequest { user, password };
-            let response = change!(&admin, user_password, request);
-            print_user_change(app, &name, line, &response)
+        UserCommand::Password {
+            name,
+            from,
+            remove,
+            allow_anonymous,
+        } => {
+            let password = (!remove)
+                .then(|| password::read_new(from.as_deref()))
+                .transpose()?;
+            set_password(app, &admin, &name, password, allow_anonymous).await
         }
-        UserCommand::Revoke { name } => {
-            let request = wire::UserRevokeRequest { user: name.clone() };
-            let response = change!(&admin, user_revoke, request);
-            print_user_change(
-                app,
-                &name,
-                "can no longer authenticate with previously issued certificates",
-                &response,
-            )?;
-            print_revocation_hint(app, &name, &response);
-            Ok(CommandStatus::Success)
-        }
+        UserCommand::Revoke { name } => revoke(app, &admin, &name).await,
         UserCommand::Delete {
             name,
             confirm: send,
@@ -146,6 +138,42 @@ async fn create(
     let response = change!(admin, user_create, request);
     print_user_change(app, &name, &line, &response)?;
     print_revocation_hint(app, &name, &response);
+    Ok(CommandStatus::Success)
+}
+
+async fn set_password(
+    app: &mut App<'_>,
+    admin: &Admin,
+    name: &str,
+    password: Option<String>,
+    allow_anonymous: bool,
+) -> CommandResult {
+    let line = if password.is_some() {
+        "has a new password"
+    } else {
+        "no longer has a password"
+    };
+    let request = wire::UserPasswordRequest {
+        user: name.to_owned(),
+        password: password.unwrap_or_default(),
+        allow_anonymous,
+    };
+    let response = change!(admin, user_password, request);
+    print_user_change(app, name, line, &response)
+}
+
+async fn revoke(app: &mut App<'_>, admin: &Admin, name: &str) -> CommandResult {
+    let request = wire::UserRevokeRequest {
+        user: name.to_owned(),
+    };
+    let response = change!(admin, user_revoke, request);
+    print_user_change(
+        app,
+        name,
+        "can no longer authenticate with previously issued certificates",
+        &response,
+    )?;
+    print_revocation_hint(app, name, &response);
     Ok(CommandStatus::Success)
 }
 

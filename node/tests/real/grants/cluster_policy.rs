@@ -109,3 +109,43 @@ async fn monitor_certificate_can_call_no_rpc_that_accesses_keys_or_changes_the_c
         assert_eq!(denied, !is_allowed, "{path}");
     }
 }
+
+#[tokio::test]
+async fn first_user_closes_the_cluster_to_unknown_names_but_not_to_its_operator() {
+    let (cluster, certs) = start_one_node("by-certificate");
+    let operator = channel(&cluster, 0, &certs, Role::Operator);
+    let unknown = channel(&cluster, 0, &certs, Role::User);
+    eventually(async || write(&unknown).await).await.unwrap();
+
+    let mut root = super::OperatorClients::new(operator.clone());
+    root.create_user("bob", &["operator"]).await;
+
+    assert_eq!(
+        reason(&write(&unknown).await.unwrap_err()),
+        "PERMISSION_DENIED"
+    );
+    expect_policy(&operator, "known-names").await;
+    root.create_user("User", &["writer"]).await;
+    write(&unknown).await.unwrap();
+}
+
+#[tokio::test]
+async fn password_is_rejected_while_anonymous_callers_have_all_permissions() {
+    let cluster = Cluster::start(&[1], &[]);
+    let address = format!("http://{}:7400", cluster.nodes[0].ip);
+    let mut root =
+        super::OperatorClients::new(Channel::from_shared(address).unwrap().connect_lazy());
+    root.create_keyspace("orders").await;
+    root.create_user("alice", &["reader"]).await;
+
+    let request = pb::UserPasswordRequest {
+        user: "alice".to_owned(),
+        password: "a-long-password".to_owned(),
+        allow_anonymous: false,
+    };
+    let rejected = root.users.user_password(request).await.unwrap_err();
+    assert!(
+        rejected.message().contains("--allow-anonymous"),
+        "{rejected}"
+    );
+}

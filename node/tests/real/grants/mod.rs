@@ -259,6 +259,7 @@ impl OperatorClients {
         let request = pb::UserPasswordRequest {
             user: "alice".to_owned(),
             password: password.to_owned(),
+            allow_anonymous: true,
         };
         self.users.user_password(request).await.unwrap();
     }
@@ -408,6 +409,7 @@ async fn imported_users_keep_their_passwords_and_never_overwrite_existing_users(
     let mut target = create_alice(&new, &["writer"], "other").await;
     let import = |user: &pb::KeptUser| pb::UserImportRequest {
         user: Some(user.clone()),
+        allow_anonymous: true,
     };
     let error = target.users.import(import(&alice)).await.unwrap_err();
     assert_eq!(reason(&error), "INVALID_ARGUMENT", "{error}");

@@ -20,6 +20,7 @@ use super::{AdminCtx, authorize_operator, user_import};
 use crate::access::{Caller, Principal, RemoteInfo};
 use crate::api_error::ApiError;
 use crate::cluster::access_rules::{AccessRules, ClusterPolicy};
+use crate::config::TlsMode;
 use crate::convert::users as convert;
 use crate::service::AdminService;
 use crate::service::keyspace_lookup::lookup_error;
@@ -286,6 +287,21 @@ impl AdminService {
         Ok(user.map_or(0, |user| user.revocation_number))
     }
 
+    /// Fails if this node gives all permissions to a caller who sends no password.
+    fn check_password_protects(&self) -> Result<(), ApiError> {
+        let anonymous = self
+            .user_directory
+            .permissions_for(&Caller::Anonymous, &self.users());
+        if self.tls.mode == TlsMode::Required || anonymous.is_denied() {
+            return Ok(());
+        }
+        Err(ApiError::invalid(
+            "INVALID_ARGUMENT",
+            "a password would protect nothing, because callers without TLS have all permissions; require TLS first, or add \
+             --allow-anonymous and then set grants = \"required\" on every node",
+        ))
+    }
+
     /// Sets or clears a user's password. The password is hashed on this node, and only the hash is
     /// sent on.
     async fn set_password(
@@ -294,7 +310,15 @@ impl AdminService {
     ) -> RpcResult<pb::AccessResponse> {
         let ctx = authorize_change(&request)?;
         require_private_channel(&request)?;
-        let pb::UserPasswordRequest { user, password } = request.into_inner();
+        let pb::UserPasswordRequest {
+            user,
+            password,
+            allow_anonymous,
+        } = request.into_inner();
+        if !password.is_empty() && !allow_anonymous {
+            self.check_password_protects().map_err(to_status)?;
+        }
+
         let hash = if password.is_empty() {
             None
         } else {
@@ -448,7 +472,15 @@ impl UsersService for AdminService {
     ) -> RpcResult<pb::AccessResponse> {
         let ctx = authorize_change(&request)?;
         require_private_channel(&request)?;
-        let exported = request.into_inner().user.unwrap_or_default();
+        let pb::UserImportRequest {
+            user,
+            allow_anonymous,
+        } = request.into_inner();
+        let exported = user.unwrap_or_default();
+        if !exported.password_hash.is_empty() && !allow_anonymous {
+            self.check_password_protects().map_err(to_status)?;
+        }
+
         let existing = self.users().users.get(&exported.name).cloned();
         let changes =
             user_import::import_requests(existing.as_ref(), exported).map_err(to_status)?;
