@@ -15,6 +15,7 @@
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -120,6 +121,13 @@ impl DataDir {
     ) -> Result<Self, DataDirError> {
         create_dir_durably(path).map_err(|source| io_error("create", path, source))?;
         let lock = lock_dir(path, timeout)?;
+        // The root of a mounted volume may belong to another user. The directories in it are private in any case.
+        if let Err(error) = make_private(path)
+            && error.kind() != io::ErrorKind::PermissionDenied
+        {
+            return Err(io_error("restrict access to", path, error));
+        }
+
         let mut dir = Self {
             path: path.to_owned(),
             owner: DataDirOwner {
@@ -284,9 +292,26 @@ fn io_error(action: &'static str, path: &Path, source: io::Error) -> DataDirErro
     }
 }
 
+/// Takes all access to `path` from other users. An operator or an earlier release may have created it.
+fn make_private(path: &Path) -> io::Result<()> {
+    let mode = fs::metadata(path)?.permissions().mode();
+    fs::set_permissions(path, fs::Permissions::from_mode(mode & !0o077))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn other_users_lose_access_to_a_data_directory() {
+        let dir = tempfile::tempdir().unwrap();
+        fs::set_permissions(dir.path(), fs::Permissions::from_mode(0o755)).unwrap();
+        DataDir::open(dir.path(), "demo", NodeId(1), "a-1", Duration::ZERO).unwrap();
+        assert_eq!(
+            fs::metadata(dir.path()).unwrap().permissions().mode() & 0o777,
+            0o700
+        );
+    }
 
     fn open(path: &Path, cluster: &str, id: u64, name: &str) -> Result<DataDir, String> {
         DataDir::open(path, cluster, NodeId(id), name, Duration::ZERO)

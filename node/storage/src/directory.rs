@@ -2,9 +2,10 @@
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write as _};
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
 
-/// Creates a directory and any missing ancestors, so that they survive a crash.
+/// Creates a directory and any missing ancestors, so that they survive a crash. Only their owner can open them.
 ///
 /// A directory entry is durable only after its parent directory is fsynced, so the parent of each
 /// new directory is synced.
@@ -17,7 +18,7 @@ pub fn create_dir_durably(path: &Path) -> io::Result<()> {
         Some(_) | None => Path::new("."),
     };
     create_dir_durably(parent)?;
-    match fs::create_dir(path) {
+    match fs::DirBuilder::new().mode(0o700).create(path) {
         Err(error) if error.kind() != ErrorKind::AlreadyExists || !path.is_dir() => Err(error),
         Ok(()) | Err(_) => File::open(parent)?.sync_all(),
     }

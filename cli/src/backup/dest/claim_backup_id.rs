@@ -3,6 +3,7 @@
 //! time.
 
 use std::io::ErrorKind;
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path as FilePath;
 use std::time::Duration;
 
@@ -69,7 +70,8 @@ fn create_parent_dir(file: &FilePath) -> std::io::Result<bool> {
     if let Some(parent) = dir.parent() {
         std::fs::create_dir_all(parent)?;
     }
-    match std::fs::create_dir(dir) {
+    // All data of a backup is below this directory, and only its owner may read it.
+    match std::fs::DirBuilder::new().mode(0o700).create(dir) {
         Ok(()) => Ok(true),
         Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(false),
         Err(error) => Err(error),

@@ -1,5 +1,6 @@
 //! Opens a backup destination, and checks that it either contains backups or can be initialized.
 
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -76,7 +77,10 @@ impl BackupDestination {
             if expect_backups && !dir.is_dir() {
                 return Err(known_destinations::missing_backup_error(text));
             }
-            let created = std::fs::create_dir_all(&dir);
+            let created = std::fs::DirBuilder::new()
+                .recursive(true)
+                .mode(0o700)
+                .create(&dir);
             created.map_err(|error| {
                 Failure::other(format!(
                     "cannot create the backup directory {text}: {error}"

@@ -119,7 +119,7 @@ impl ScriptFiles {
         if self.read(&name)?.is_some() {
             return Ok(());
         }
-        fs::create_dir_all(&self.directory)?;
+        meridian_storage::create_dir_durably(&self.directory)?;
         fs::write(self.directory.join(name), text)?;
         let grown = usage.take().map(|usage| ScriptDiskUsage {
             files: usage.files + 1,
