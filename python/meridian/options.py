@@ -136,6 +136,25 @@ class Settings(NamedTuple):
     def __repr__(self) -> str:
         return f"Settings({', '.join(self.endpoints)})"
 
+    def without_password(self) -> Settings:
+        """The settings that may be sent to another process, and so end up in its logs and spill files."""
+        return self._replace(login=(self.login[0], "")) if self.login else self
+
+    def with_password(self) -> Settings:
+        """Completes the result of `without_password` in the process that connects."""
+        if not self.login or self.login[1]:
+            return self
+        return self._replace(login=(self.login[0], worker_password()))
+
+
+def worker_password() -> str:
+    """The first line of the file that `KV_PASSWORD_FILE` names."""
+    path = os.environ.get("KV_PASSWORD_FILE")
+    if not path:
+        raise ValueError("passwords are not sent to workers: set KV_PASSWORD_FILE in each worker to a file that holds it")
+    with open(path, encoding="utf-8") as file:
+        return file.readline().rstrip("\n")
+
 
 def login(user: Optional[str], password: Optional[str]) -> Optional[Tuple[str, str]]:
     """A name with its password; neither is of use alone."""

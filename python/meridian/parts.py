@@ -100,7 +100,7 @@ class _Readable:
 
 
 class Part(_Readable):
-    """Some keys of one shard. Pickled, it holds what its client was connected with, a password too."""
+    """Some keys of one shard. Pickled, it holds what its client was connected with, except for a password."""
 
     def __init__(self, told: Tuple[bytes, int, str], how: Reading, settings: options.Settings) -> None:
         self._bytes, self._how, self._settings = told[0], how, settings
@@ -111,7 +111,7 @@ class Part(_Readable):
         self._at_home: Optional[Tuple[_native.Keyspace, _native.Parts]] = None
 
     def __reduce__(self) -> Tuple[Type[Part], Tuple[object, ...]]:
-        return Part, ((self._bytes, self.shard, self.node), self._how, self._settings)
+        return Part, ((self._bytes, self.shard, self.node), self._how, self._settings.without_password())
 
     def _batches(self) -> Iterator[Dict[str, Any]]:
         keyspace = self._at_home[0] if self._at_home else _connected(pickle.dumps(self._settings))
@@ -198,7 +198,7 @@ def parts_of(keyspace: _native.Keyspace, native: _native.Parts, how: Reading) ->
 @functools.lru_cache(maxsize=8)
 def _connected(settings: bytes) -> _native.Keyspace:
     """One connection for all parts that a worker is given."""
-    return _native.unconnected(pickle.loads(settings))
+    return _native.unconnected(pickle.loads(settings).with_password())
 
 
 def _next(rows: _native.PartRows) -> Optional[Dict[str, Any]]:

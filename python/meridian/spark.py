@@ -15,10 +15,10 @@ from pyspark.sql.pandas.types import to_arrow_schema
 from . import arguments
 from .arrow import Columns
 from .client import Client, connect
-from .options import Settings
+from .options import Settings, worker_password
 from .parts import Part, Parts, reading
 
-_CONNECTING = ("zone", "keyspace", "cert", "ca", "user", "password")
+_CONNECTING = ("zone", "keyspace", "cert", "ca", "user")
 _COMMON = (*_CONNECTING, "endpoints", "timeout", "key", "value")
 _CHOOSING = ("prefix", "start", "end", "per_shard", "push_filters")
 _READING = ("moment", "conflicts", "bad_values")
@@ -37,8 +37,7 @@ def register(spark: Any) -> None:
 def options_of(parts: Parts) -> Dict[str, str]:
     """By which a frame reads these very parts: their point in time stays for as long as the driver has them."""
     settings, how = parts[0]._settings, parts[0]._how
-    user, password = settings.login or (None, None)
-    named = {**settings._asdict(), "user": user, "password": password}
+    named = {**settings._asdict(), "user": settings.login[0] if settings.login else None}
     return {
         **{name: named[name] for name in _CONNECTING if named[name] is not None},
         "endpoints": ",".join(settings.endpoints),
@@ -160,6 +159,8 @@ def _known(options: Options, own: Tuple[str, ...]) -> Dict[str, Any]:
     given = {name.lower(): value for name, value in options.items()}
     if "path" in given:
         given.setdefault("keyspace", given.pop("path"))
+    if "password" in given:
+        raise ValueError("Spark would distribute the option password: set KV_PASSWORD_FILE on the driver and executors")
     unknown = sorted(set(given) - {*_COMMON, *own})
     if unknown:
         raise ValueError(f"no option {', '.join(unknown)} here: there are {', '.join((*_COMMON, *own))}")
@@ -174,6 +175,8 @@ def _connect(options: Mapping[str, Any]) -> Client:
     """Tasks wait for a cluster that is busy with their like, and all stay in one zone."""
     endpoints = [options["endpoints"]] if "endpoints" in options else []
     named = {name: options[name] for name in _CONNECTING if name in options}
+    if "user" in named:
+        named["password"] = worker_password()
     return connect(*endpoints, timeout=float(options.get("timeout", 30)), stay_in_zone=True, **named)
 
 

@@ -1,5 +1,9 @@
 """Users with a password: what their roles allow, and nothing else."""
 
+import os
+import pickle
+from unittest import mock
+
 from cluster import RUN, ClusterTest, ensure_keyspace, kv
 
 import meridian
@@ -25,6 +29,17 @@ class Users(ClusterTest):
         with self.assertRaises(meridian.MeridianError) as caught:
             client.put(self.key(), "x")
         self.assertEqual(caught.exception.reason, "PERMISSION_DENIED")
+
+    def test_a_pickled_part_takes_its_password_from_the_worker(self) -> None:
+        key = self.key()
+        self.connect().put(key, "x")
+        with self.connect(user=USER, password=self.password).parts(prefix=key) as parts:
+            pickled = pickle.dumps(parts)
+            self.assertNotIn(self.password.encode(), pickled)
+            with self.assertRaisesRegex(ValueError, "KV_PASSWORD_FILE"):
+                list(pickle.loads(pickled).rows())
+            with mock.patch.dict(os.environ, KV_PASSWORD_FILE=__file__):
+                self.assertEqual([row.value for row in pickle.loads(pickled).rows()], [b"x"])
 
     def test_a_wrong_password_is_told_at_once(self) -> None:
         with self.assertRaises(meridian.MeridianError) as caught:
