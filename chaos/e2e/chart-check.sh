@@ -34,7 +34,7 @@ accepts --set tls.certManager.issuerRef.name=ca --set-json 'zones=[{"name":"a"},
 accepts --set tls.allowPlaintext=true,serviceMonitor.enabled=true --set 'tls.trustBundle=-----BEGIN CERTIFICATE-----'
 accepts --set config.log_format=json,config.store.wal_bytes=100663296,stopDelaySeconds=0,replicaGuard=false
 # `helm upgrade --reuse-values` lacks the values that an earlier chart did not have.
-accepts --set userId=null,stopDelaySeconds=null,replicaGuard=null,tls.trustBundle=null,tls.allowPlaintext=null
+accepts --set userId=null,zoneSeparation=null,stopDelaySeconds=null,replicaGuard=null,tls.trustBundle=null,tls.allowPlaintext=null
 
 rejects replicas --set replicas=3
 rejects /tls/source --set tls.source=off
@@ -50,6 +50,7 @@ rejects backup.destination --set backup.enabled=true,backup.destination=/backups
 rejects config.log_fromat --set config.log_fromat=json
 rejects config.store.wal_byts --set config.store.wal_byts=1
 rejects --set-file --set tls.trustBundle=ca.crt
+rejects /zoneSeparation --set zoneSeparation=rack
 rejects /userId --set userId=0
 
 defaults=$(render)
@@ -59,6 +60,11 @@ other_hash=$(render --set image.tag=next | grep release-hash)
 [[ $(render --set userId=1000680000) == *'fsGroup: 1000680000'* ]] || fail "userId is not applied"
 [[ $without_user != *runAsUser* ]] || fail "userId=auto still sets a user id"
 [[ $(grep release-hash <<<"$defaults") != "$other_hash" ]] || fail "the release hash ignores the values"
+
+domains='"topologyKey":"topology.kubernetes.io/zone"'
+[[ $defaults == *"$domains"* && $defaults == *NotIn* ]] || fail "the default zones can share a failure domain"
+[[ $(render --set zoneSeparation=machine) != *"$domains"* ]] || fail "zoneSeparation=machine needs failure domains"
+[[ $(render --set zoneSeparation=none) != *NotIn* ]] || fail "zoneSeparation=none keeps the zones apart"
 
 three=$(pod_templates --set-json 'zones=[{"name":"a","nodes":3}]')
 five=$(pod_templates --set-json 'zones=[{"name":"a","nodes":5}]')

@@ -70,6 +70,9 @@ priorityClassName: ""
 tolerations: []
 # Whether two nodes of the cluster may share a Kubernetes node: `preferred` avoids it, and `required` forbids it.
 antiAffinity: preferred
+# What the zones never share. `failureDomain`: a Kubernetes node, or a topology.kubernetes.io/zone unless a nodeSelector places them.
+# `machine`: a Kubernetes node. `none` is for trials.
+zoneSeparation: failureDomain
 
 redis:
   enabled: true

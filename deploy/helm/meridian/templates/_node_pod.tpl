@@ -29,14 +29,7 @@ spec: {{- include "meridian.podSecurity" $root | nindent 2 }}
   {{- with .nodeSelector }}
   nodeSelector: {{ toJson . }}
   {{- end }}
-  affinity:
-    podAntiAffinity:
-      {{- $term := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" (dict "matchLabels" (include "meridian.nodeLabels" $root | fromYaml)) }}
-      {{- if eq $root.Values.antiAffinity "required" }}
-      requiredDuringSchedulingIgnoredDuringExecution: [{{ toJson $term }}]
-      {{- else }}
-      preferredDuringSchedulingIgnoredDuringExecution: [{weight: 100, podAffinityTerm: {{ toJson $term }}}]
-      {{- end }}
+  affinity: {{ include "meridian.nodeAffinity" (dict "root" $root "zone" $zone) }}
   containers:
     - name: node {{- include "meridian.container" $root | nindent 6 }}
       command: [/bin/kv-node, --config, /etc/meridian/node.toml]
