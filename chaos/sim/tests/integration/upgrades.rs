@@ -46,7 +46,13 @@ fn level_above_that_of_a_running_node_is_detected() {
         ..InjectedBugs::default()
     };
 
-    let mut violations = (1..=SEEDS_MAX).filter_map(|seed| upgrade(options(seed, bugs)).violation);
+    // An upgraded node must win an election while another is still old, which takes longer than the shortest runs.
+    let long = |seed| RunOptions {
+        seconds: 40,
+        ..options(seed, bugs)
+    };
+
+    let mut violations = (1..=SEEDS_MAX).filter_map(|seed| upgrade(long(seed)).violation);
 
     assert!(
         violations
