@@ -13,6 +13,7 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
 
+import concurrent_zones
 from cells import ZONES_SHORT, Outcome, run_cell
 from cluster import Cluster, Node, Topology, wait_until
 from features import FEATURES, Feature
@@ -31,7 +32,7 @@ TOPOLOGIES = {
 # The conditions that need a third zone or a witness.
 WAN_CONDITIONS = ("link-cut", "one-way-cut", "long-round-trip")
 MACHINE_CONDITIONS = ("node-cut-off", "slow-disk", "hung-disk")
-CONDITIONS = ("healthy", "killed", "frozen", *WAN_CONDITIONS, *MACHINE_CONDITIONS, "rolling-restart", "split")
+CONDITIONS = ("healthy", "killed", "frozen", *WAN_CONDITIONS, *MACHINE_CONDITIONS, "rolling-restart", "split", "concurrent-zones")
 PARALLEL_CELLS = 4
 # On long links the cells mostly wait.
 DISTANT_PARALLEL_CELLS = 12
@@ -276,6 +277,16 @@ def run_cluster(
     return outcomes
 
 
+def run_concurrent_zones(topology: Topology, directory: Path) -> dict[str, Outcome]:
+    directory.mkdir()
+    with Cluster(topology, directory, [concurrent_zones.TARGET.keyspace], "allow_fault_injection = true") as cluster:
+        outcomes = concurrent_zones.run_cases(cluster)
+
+    title = f"{topology.name}, concurrent-zones"
+    print(f"\n{title}", *(f"{outcome.label:10}{row}" for row, outcome in outcomes.items()), sep="\n", flush=True)
+    return {f"{title}, {row}": outcome for row, outcome in outcomes.items()}
+
+
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--topology", action="append", choices=TOPOLOGIES, help="repeatable; default: all")
@@ -295,13 +306,15 @@ def main() -> int:
     outcomes: dict[str, Outcome] = {}
     conditions = arguments.condition or list(CONDITIONS)
     for name in dict.fromkeys(arguments.topology or TOPOLOGIES):
-        omitted = ("split", *(WAN_CONDITIONS if len(TOPOLOGIES[name].zones) == 1 else ()))
+        omitted = ("split", "concurrent-zones", *(WAN_CONDITIONS if len(TOPOLOGIES[name].zones) == 1 else ()))
         faults = [condition for condition in conditions if condition not in omitted]
         for number, targets in enumerate(targets_by_cluster(TOPOLOGIES[name]), 1):
             if faults:
                 outcomes |= run_cluster(TOPOLOGIES[name], targets, faults, features, work / f"{name}-{number}")
             if "split" in conditions:
                 outcomes |= run_cluster(TOPOLOGIES[name], targets, ["split"], features, work / f"{name}-{number}-split")
+        if "concurrent-zones" in conditions and len(TOPOLOGIES[name].zones) > 1 and not TOPOLOGIES[name].balancer:
+            outcomes |= run_concurrent_zones(TOPOLOGIES[name], work / f"{name}-concurrent-zones")
     if not outcomes:
         parser.error("these conditions need a topology with several zones")
 
