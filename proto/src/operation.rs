@@ -1,5 +1,5 @@
-//! What clients, nodes and the Redis front end need to know of any operation, or of any action of a transaction: its key,
-//! op id, levels and size, and whether it writes.
+//! Accessors for the properties that all operations and transaction actions share: key, op id, levels, size, and whether
+//! they write. Clients, nodes and the Redis front end use them.
 
 use prost::bytes::Bytes;
 

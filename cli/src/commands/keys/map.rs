@@ -15,7 +15,7 @@ use crate::{human_format, json};
 /// The number of fields in a page. Every map of an earlier release fits in one, and so in one JSON object.
 const PAGE_FIELDS: u32 = 5000;
 
-/// What a write of fields replaces.
+/// Selects the existing values that a write to a map replaces.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Replaces {
     /// The visible values of its fields.

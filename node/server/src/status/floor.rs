@@ -1,5 +1,5 @@
-//! What a node reports while its cluster, or a peer, is too old for this release. The core's `membership::floor` has the
-//! protocol.
+//! Status reports for a node whose cluster, or one of whose peers, is too old for this release. The protocol is in the
+//! core's `membership::floor`.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
