@@ -31,7 +31,6 @@ struct WriteResult {
 #[derive(Debug, PartialEq, Eq)]
 struct Execution {
     result: WriteResult,
-
     spans_zones: bool,
 }
 
@@ -70,7 +69,6 @@ impl ResultChecker {
                     number: *number,
                     members: results.clone(),
                 },
-
                 spans_zones: group.spans_zones(),
             };
             let executions = self.executions.entry(*op_id).or_default();
@@ -191,7 +189,6 @@ mod tests {
             };
             let execution = Execution {
                 result: result(Some(*executed)),
-
                 spans_zones: true,
             };
             let ack = Acknowledgement {
