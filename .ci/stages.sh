@@ -8,7 +8,7 @@ PARALLEL_STAGES=${PARALLEL_STAGES:-3}
 EXCERPT_LINES=44
 EXCERPT_COLUMNS=240
 # The lines in which nextest, unittest, rustc, make and our own checks name what has failed.
-FAILURE_PATTERN='(^|[^[:alnum:]_])(FAIL|FAILED|TIMEOUT|SIG(ABRT|SEGV|KILL))([^[:alnum:]_]|$)|panicked at|^(error|ERROR|failed)(\[.*\])?:|^[A-Za-z.]*Error'
+FAILURE_PATTERN='(^|[^[:alnum:]_])(FAIL|FAILED|BROKEN|MISSED|TIMEOUT|SIG(ABRT|SEGV|KILL))([^[:alnum:]_]|$)|panicked at|^(error|ERROR|failed)(\[.*\])?:|^[A-Za-z.]*Error'
 
 results=$(mktemp -d)
 touch "$results/times" "$results/failed"
