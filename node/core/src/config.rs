@@ -423,6 +423,14 @@ pub struct FeedBugs {
     pub split_drops_entry: BugSwitch,
     /// A watcher that continues in a successor receives the last write of each zone again.
     pub split_repeats_write: BugSwitch,
+    /// A watcher skips the writes that it has received in another zone, although its states no longer reflect them.
+    pub move_keeps_stale_state: BugSwitch,
+    /// A change of the conflict policy sends no states.
+    pub policy_keeps_stale_state: BugSwitch,
+    /// A retirement discards the history.
+    pub retirement_drops_history: BugSwitch,
+    /// The first written key of a transaction determines its anchor.
+    pub anchor_by_first_key: BugSwitch,
 }
 
 /// The injected bugs in pulses and resting replicas.

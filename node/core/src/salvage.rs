@@ -195,7 +195,8 @@ fn check_outbox(
     let counts = meta
         .received
         .iter()
-        .map(|(incarnation, last)| last - meta.outbox_floor.get(incarnation));
+        .map(|(incarnation, _)| meta.outbox_range(incarnation))
+        .map(|(floor, last)| last - floor);
     Ok(found == counts.sum::<u64>())
 }
 

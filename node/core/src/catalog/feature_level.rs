@@ -143,6 +143,13 @@ impl FeatureLevel {
     /// Concurrent writes are merged, visible as a conflict, or rejected: values can be marked as derived, fields keep and
     /// index their lost values, a delete removes all versions, and `async` keyspaces have a lock policy.
     pub const SAFE_DEFAULTS: Self = Self::DISK_FAULTS;
+
+    /// Watches carry the states of keys, revisions omit former writers, and a retirement keeps the history.
+    pub const FEED_STATES: Self = Self::DISK_FAULTS;
+
+    /// The op id of a transaction determines its anchor.
+    pub const OP_ID_ANCHORS: Self = Self::DISK_FAULTS;
+
     /// The newest level that this release supports.
     pub const NEWEST: Self = Self::DISK_FAULTS;
 

@@ -50,7 +50,17 @@ pub(crate) fn advance_retirements(
         .collect();
     for (incarnation, needs_anti_entropy, since) in lost {
         if !has_fenced(proposer.group(), incarnation.zone()) {
-            propose_fence(proposer, incarnation, ZoneFenceStage::Open);
+            // After the fence, only anti-entropy brings those writes, and it leaves a gap in the history.
+            let skips = context
+                .config
+                .injected_bugs
+                .retire_skips_anti_entropy
+                .is_on();
+            if skips
+                || !replication.expects_writes_of(proposer.group(), incarnation.zone(), context)
+            {
+                propose_fence(proposer, incarnation, ZoneFenceStage::Open);
+            }
         } else if needs_anti_entropy {
             reconcile_with_survivors(replication, proposer, incarnation, since, context);
         }

@@ -21,7 +21,7 @@ use crate::api::watch::WatchPageLimits;
 use crate::error::Error;
 use crate::ids::GroupId;
 use crate::shard::records::versions;
-use crate::shard::replication::outbox;
+use crate::shard::replication::{ALL_WRITES, outbox};
 use crate::store::keys::{
     ExpiryKey, HistoryHeadKey, Inheritance, InheritedPageKey, LocalChangeKey, OutboxKey,
     corruption_error,
@@ -39,6 +39,8 @@ pub(super) struct History<'a> {
     /// Whether `floor_ms` is only an upper bound, because an earlier release has discarded the changes.
     is_floor_ms_estimated: bool,
     inherited: Option<Inheritance>,
+    /// Whether pages omit an expiry if the watcher has a write that has replaced its version.
+    pub(super) omits_superseded: bool,
 }
 
 /// The entries between two cursors.
@@ -76,6 +78,7 @@ impl<'a> History<'a> {
             inherited: head
                 .and_then(|head| head.inherited)
                 .filter(|inherited| inherited.is_complete),
+            omits_superseded: true,
         })
     }
 
@@ -99,33 +102,28 @@ impl<'a> History<'a> {
         }
     }
 
-    /// Converts `cursor` to this group. Returns `None` if the watcher would miss a change, or has seen a write
-    /// of the `finished` writers that no longer exists.
-    pub(super) fn adopt(
-        &self,
-        mut cursor: FeedCursor,
-        finished: &[Incarnation],
-    ) -> Result<Option<FeedCursor>, Error> {
+    /// Returns whether `seen` has a write of the `finished` writers that no longer exists.
+    pub(super) fn has_lost(&self, seen: &VersionVector, finished: &[Incarnation]) -> bool {
+        let received = self.meta.without_lost_writes(&self.meta.received);
+        let is_lost = |writer: &Incarnation| {
+            (received.get(*writer) + 1..ALL_WRITES).contains(&seen.get(*writer))
+        };
+        self.meta.anti_entropy.is_none() && finished.iter().any(is_lost)
+    }
+
+    /// Converts `cursor` to this group. Returns `None` if the watcher would miss a change.
+    pub(super) fn adopt(&self, mut cursor: FeedCursor) -> Result<Option<FeedCursor>, Error> {
         let floor = self.floor_position();
         let is_own = cursor.group == self.group;
         if is_own && cursor.position.incarnation != floor.incarnation {
             return Ok(None);
         }
-        let Some(delivered) = &cursor.delivered else {
+        if cursor.delivered.is_none() {
             return if is_own {
                 self.name_writes(cursor)
             } else {
                 Ok(None)
             };
-        };
-
-        let received = self.meta.without_lost_writes(&self.meta.received);
-        let is_lost = |writer: &Incarnation| {
-            delivered.get(*writer) > received.get(*writer)
-                && delivered.get(*writer) != self.meta.received.get(*writer)
-        };
-        if self.meta.anti_entropy.is_none() && finished.iter().any(is_lost) {
-            return Ok(None);
         }
 
         let is_behind_floor = cursor.position.change < floor.change;
@@ -154,8 +152,8 @@ impl<'a> History<'a> {
         }
 
         let mut delivered = VersionVector::new();
-        for (writer, received) in meta.received.iter() {
-            let kept = (meta.outbox_floor.get(writer), received);
+        for (writer, _) in meta.received.iter() {
+            let kept = meta.outbox_range(writer);
             let last =
                 outbox::find_last_matching(self.read, self.group.into(), writer, kept, |frame| {
                     frame.change <= change
@@ -368,7 +366,8 @@ impl<'a> History<'a> {
         if change.key.is_empty() || !is_wanted(parent_key(&change.key)) {
             return Ok(());
         }
-        if !(change.expired && may_repeat && self.is_superseded(&entry, delivered)?) {
+        let may_omit = change.expired && may_repeat && self.omits_superseded;
+        if !(may_omit && self.is_superseded(&entry, delivered)?) {
             page.entries.push((entry, cursor.clone()));
         }
         Ok(())

@@ -104,8 +104,8 @@ impl<'q> ChangedKeyCollector<'q> {
         meta: &ShardMeta,
         after: u64,
     ) -> Result<(), Error> {
-        for (incarnation, received) in meta.received.iter() {
-            let kept = (meta.outbox_floor.get(incarnation), received);
+        for (incarnation, _) in meta.received.iter() {
+            let kept @ (_, received) = meta.outbox_range(incarnation);
             let seen = outbox::find_last_matching(read, place, incarnation, kept, |frame| {
                 frame.change <= after
             })?;

@@ -371,8 +371,8 @@ fn outbox_trim_point(
     let unwatched = retention.trim_limit(context.engine, meta);
     let unwatched = context.out.ok_or_report(unwatched)?;
     let mut through = VersionVector::default();
-    for (incarnation, received) in meta.received.iter() {
-        let floor = meta.outbox_floor.get(incarnation);
+    for (incarnation, _) in meta.received.iter() {
+        let (floor, received) = meta.outbox_range(incarnation);
         let mut target = everywhere.get(incarnation).min(unwatched.get(incarnation));
         if overflow != OutboxOverflow::None {
             let half = received.saturating_sub(floor) / OVERFLOW_DIVISOR;
@@ -393,7 +393,7 @@ fn outbox_trim_point(
                     .max(everywhere.get(incarnation)),
             );
         }
-        if target > floor {
+        if target.min(received) > floor {
             through.advance(incarnation, target);
         }
     }

@@ -111,8 +111,9 @@ impl HistoryRetention {
         };
 
         let mut outdated = VersionVector::new();
-        for (writer, received) in meta.received.iter() {
-            let first = Dot::new(writer, meta.outbox_floor.get(writer) + 1);
+        for (writer, _) in meta.received.iter() {
+            let (floor, received) = meta.outbox_range(writer);
+            let first = Dot::new(writer, floor + 1);
             if first.counter <= received
                 && search(writer, (first.counter - 1, first.counter))? == first.counter
             {

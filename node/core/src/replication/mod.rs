@@ -436,7 +436,23 @@ impl Replicator {
         context: &mut ReplicationContext<'_>,
     ) {
         self.anti_entropy
-            .start_round(group, &mut self.receiver, side, context);
+            .start_precaution(group, &mut self.receiver, side, context);
+    }
+
+    /// Returns whether a surviving zone may still relay writes of the lost `zone`.
+    pub(crate) fn expects_writes_of(
+        &self,
+        group: &Group,
+        zone: meridian_causal::ZoneId,
+        context: &ReplicationContext<'_>,
+    ) -> bool {
+        let peers = crate::catalog::replication_peers::other_zone_groups(context.catalog, group.id);
+        let mut survivors = peers.filter(|peer| !context.catalog.is_zone_lost(peer.id.zone));
+        survivors.any(|peer| {
+            let is_reachable = self.receiver.is_reachable(peer.id.into(), context.now);
+            let theirs = self.known.get(peer.incarnation).filter(|_| is_reachable);
+            theirs.is_none_or(|theirs| self.receiver.awaits_relay(group, theirs, zone, context.now))
+        })
     }
 }
 

@@ -22,6 +22,9 @@ use crate::time::Now;
 /// that zone is asked to relay them.
 const RELAY_AFTER_MS: u64 = 700;
 
+/// The time without progress after which a retirement stops waiting for a relay.
+const RELAY_WAIT_MS_MAX: u64 = 10_000;
+
 /// Replaces `RELAY_AFTER_MS` for writes that arrive through a region's gateway. It leaves the gateway
 /// time to request a relay itself.
 const GATEWAY_STALL_MS: u64 = 2_500;
@@ -172,6 +175,27 @@ impl EffectReceiver {
         self.sources.get(&side).is_some_and(|source| {
             let until_ns = source.arrived_at.map_or(0, |at| at.after_ms(REACHABLE_MS));
             now.mono_ns < until_ns.max(source.may_rest_until_ns)
+        })
+    }
+
+    /// Returns whether `theirs` has writes of `zone` that this group lacks, and whose relay has not stalled for good.
+    pub(super) fn awaits_relay(
+        &self,
+        group: &Group,
+        theirs: &VersionVector,
+        zone: ZoneId,
+        now: Now,
+    ) -> bool {
+        let received = |writer| {
+            group
+                .shard()
+                .map_or(0, |shard| shard.meta().received.get(writer))
+        };
+        theirs.iter().any(|(writer, counter)| {
+            let stall = self.stalled.get(&writer);
+            writer.zone() == zone
+                && counter > received(writer)
+                && stall.is_none_or(|(_, since)| now.mono_ns < since.after_ms(RELAY_WAIT_MS_MAX))
         })
     }
 

@@ -354,7 +354,7 @@ impl EffectSender {
             {
                 return;
             }
-            if after < meta.outbox_floor.get(incarnation) {
+            if after < meta.relay_floor(incarnation) {
                 self.send_needs_anti_entropy(proposer.id(), side, context);
                 return;
             }

@@ -92,7 +92,9 @@ impl SeedingProgress {
     /// contacts the groups that it replaces.
     fn is_awaiting_mirror(&self, group: &Group, context: &ReplicationContext<'_>) -> bool {
         let is_done = self.seed_vector.is_some() || self.is_mirror_skipped;
-        !is_done && seed_mirror(context.catalog, group.id).is_some()
+        !is_done
+            && seed_mirror(context.catalog, group.id).is_some()
+            && !has_reported_filled(group, context.catalog)
     }
 
     /// Returns the mirror or old group from which to copy initial data next by anti-entropy, if
@@ -176,6 +178,19 @@ impl SeedingProgress {
         }
         is_complete
     }
+}
+
+/// Returns whether an earlier leader has completed the copy. Another copy would skip the writes since then, and so leave a
+/// gap in the group's history. Promotions and recoveries need the vector of the copy, which only a new one yields.
+fn has_reported_filled(group: &Group, catalog: &Catalog) -> bool {
+    let own = catalog.keyspaces.get(&group.id.keyspace);
+    let alter = own.and_then(|own| catalog.keyspaces.get(&own.predecessor?)?.alter.as_ref());
+    let is_intact =
+        |shard: &crate::shard::Shard| !group.disk_lost && !shard.meta().received.is_empty();
+
+    alter.is_some_and(|alter| alter.promotion.is_none() && alter.filled.contains(&group.id))
+        && !catalog.copies.fallbacks.contains_key(&group.id.keyspace)
+        && group.shard().is_some_and(is_intact)
 }
 
 /// Returns the mirror in the same zone from which a new group of an altered keyspace copies its

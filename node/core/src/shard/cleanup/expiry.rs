@@ -230,7 +230,7 @@ impl Applier<'_, '_, '_> {
     }
 
     /// Records the expiry of a version of `key` as a change for watchers.
-    fn record_expiry(&mut self, key: &Bytes, dot: Dot) {
+    pub(in crate::shard) fn record_expiry(&mut self, key: &Bytes, dot: Dot) {
         self.record_local_change(&LocalChange {
             key: key.clone(),
             dot,

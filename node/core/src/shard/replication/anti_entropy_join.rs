@@ -161,7 +161,8 @@ impl Applier<'_, '_, '_> {
         Ok(keys)
     }
 
-    /// Joins the remote state of one key into the local state. Returns whether the key changed.
+    /// Joins the remote state of one key into the local state. Returns whether the key changed in a way that the history
+    /// does not show.
     pub(in crate::shard) fn join_key(
         &mut self,
         key: &[u8],
@@ -209,7 +210,11 @@ impl Applier<'_, '_, '_> {
             .cloned()
             .collect();
         state.damaged.match_intact_siblings(&mut state.set);
+        let expired = self.expired_by_join(&before, &state.set, snapshot);
         self.store_key_state(key, state)?;
+        for dot in expired.iter().flatten() {
+            self.record_expiry(&Bytes::copy_from_slice(key), *dot);
+        }
         let dots: Vec<Dot> = arrived.iter().map(|sibling| sibling.dot).collect();
         self.list_recovered_writes(key, &dots)?;
 
@@ -233,7 +238,38 @@ impl Applier<'_, '_, '_> {
                 self.record_op_id(op_id, record);
             }
         }
-        Ok(true)
+        Ok(expired.is_none())
+    }
+
+    /// Returns the versions that have expired in a join, or `None` if it may have brought writes.
+    ///
+    /// A zone that has all writes of `snapshot` differs from it only in what each zone does by itself: it logs expiries,
+    /// and removes what no read returns.
+    fn expired_by_join(
+        &self,
+        before: &SiblingSet,
+        after: &SiblingSet,
+        snapshot: &VersionVector,
+    ) -> Option<Vec<Dot>> {
+        let was_live = |dot| {
+            before
+                .siblings()
+                .iter()
+                .any(|old| old.dot == dot && old.is_live())
+        };
+        let is_known = |one: &Sibling| {
+            one.dots().all(|dot| self.meta.received.covers(dot))
+                && (!one.is_live() || was_live(one.dot))
+        };
+        let has_no_writes = self.meta.feature_level >= FeatureLevel::FEED_STATES
+            && self.meta.received.includes(snapshot)
+            && after.siblings().iter().all(is_known);
+
+        let expired = after
+            .siblings()
+            .iter()
+            .filter(|one| !one.is_live() && was_live(one.dot));
+        has_no_writes.then(|| expired.map(|one| one.dot).collect())
     }
 
     /// Records op ids from the other zone's snapshot. They are sent separately because no sibling

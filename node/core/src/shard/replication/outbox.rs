@@ -3,7 +3,7 @@
 //!
 //! Invariants:
 //! * for each incarnation, the outbox contains exactly the sequence numbers above the last trimmed
-//!   one (the floor) and up to the last received one;
+//!   one (the floor) and up to the last received one ([`ShardMeta::outbox_range`]);
 //! * cumulative byte totals and change numbers increase with the sequence number.
 
 use std::ops::ControlFlow;
@@ -44,8 +44,9 @@ impl Applier<'_, '_, '_> {
     /// never moves past the received writes, and never moves backwards.
     pub(in crate::shard) fn trim_outbox(&mut self, through: &VersionVector) -> Result<(), Error> {
         for (incarnation, through) in through.iter() {
-            let last = through.min(self.meta.received.get(incarnation));
-            if last > self.meta.outbox_floor.get(incarnation) {
+            let (floor, end) = self.meta.outbox_range(incarnation);
+            let last = through.min(end);
+            if last > floor {
                 let store_key = OutboxKey::encode(self.prefix, Dot::new(incarnation, last));
                 let stored = load_record_bytes(self.work, &store_key)?;
                 let record = OutboxKey::parse_record(&store_key, &stored)?;
@@ -154,12 +155,7 @@ pub fn watch_trim_limit(
         return Ok(VersionVector::new());
     };
     let prefix = ShardPrefix::from(group);
-    let retained_range = |incarnation| {
-        (
-            meta.outbox_floor.get(incarnation),
-            meta.received.get(incarnation),
-        )
-    };
+    let retained_range = |incarnation| meta.outbox_range(incarnation);
     let share = proportional_share(keep_bytes, totals.retained(), meta.outbox_bytes);
     let bytes_after =
         |frame: &RawOutboxRecord<'_>| totals.appended.saturating_sub(frame.bytes_through);

@@ -9,6 +9,7 @@
 
 use meridian_causal::{Incarnation, VersionVector, ZoneId};
 
+use crate::catalog::feature_level::FeatureLevel;
 use crate::error::Error;
 use crate::log::command::ZoneFenceStage;
 use crate::shard::applier::Applier;
@@ -70,6 +71,25 @@ impl ShardMeta {
     /// with real sequence numbers for removed zones.
     pub(crate) fn observed_writes(&self) -> VersionVector {
         self.resolve_markers(&self.received)
+    }
+
+    /// Returns the sequence number after which the outbox has the writes of `incarnation`, and its last one. The two are
+    /// equal if it has none.
+    pub fn outbox_range(&self, incarnation: Incarnation) -> (u64, u64) {
+        let floor = self.outbox_floor.get(incarnation);
+        let last = self.final_counters.get(&incarnation).copied();
+        let received = self.received.get(incarnation);
+        let last = last.filter(|_| received >= ALL_WRITES).unwrap_or(received);
+        (floor, last.min(received).max(floor))
+    }
+
+    /// Returns the sequence number after which other zones can get all writes of `incarnation` from the outbox. No effect
+    /// carries the marker of a removed zone, although watchers still read its writes.
+    pub(crate) fn relay_floor(&self, incarnation: Incarnation) -> u64 {
+        match self.received.get(incarnation) {
+            marker @ ALL_WRITES.. => marker,
+            _ => self.outbox_floor.get(incarnation),
+        }
     }
 
     /// Returns the permanently removed zones whose writes this shard no longer merges.
@@ -144,11 +164,17 @@ impl Applier<'_, '_, '_> {
 
     fn drop_zone(&mut self, zone: ZoneId) -> Result<(), Error> {
         let finals: Vec<(Incarnation, u64)> = self.meta.finals_of_zone(zone).collect();
-        let last: VersionVector = finals.iter().copied().collect();
-        self.trim_outbox(&last)?;
-        for (incarnation, _) in finals {
+        let keeps_history = self.meta.feature_level >= FeatureLevel::FEED_STATES
+            && !self.injected_bugs.feed.retirement_drops_history.is_on();
+        if !keeps_history {
+            self.trim_outbox(&finals.iter().copied().collect())?;
+        }
+
+        for (incarnation, last) in finals {
             self.meta.received.advance(incarnation, ALL_WRITES);
-            self.meta.outbox_floor.advance(incarnation, ALL_WRITES);
+            if !keeps_history || self.meta.outbox_floor.get(incarnation) >= last {
+                self.meta.outbox_floor.advance(incarnation, ALL_WRITES);
+            }
         }
         Ok(())
     }

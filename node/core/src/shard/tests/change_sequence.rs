@@ -77,6 +77,7 @@ impl TestZone {
             WatchResult::Page { .. } => false,
             other @ (WatchResult::NoReplica
             | WatchResult::Feed(_)
+            | WatchResult::Events(_)
             | WatchResult::Inheritance(_)) => panic!("{other:?}"),
         }
     }

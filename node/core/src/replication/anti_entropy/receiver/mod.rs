@@ -17,7 +17,7 @@
 mod responses;
 
 use bytes::Bytes;
-use meridian_causal::{VersionVector, ZoneId};
+use meridian_causal::{Incarnation, VersionVector, ZoneId};
 use rand::Rng;
 
 use crate::api::inputs_outputs::OperatorNotice;
@@ -40,6 +40,7 @@ use crate::replication::receiver::EffectReceiver;
 use crate::replication::successor_seeding::{
     SeedingProgress, is_initial_copy, seed_mirror, seed_node,
 };
+use crate::shard::Shard;
 use crate::shard::replication::copy_page::is_empty_from;
 use crate::time::Now;
 use crate::time::cluster_clock::CLOCK_SKEW_MS_MAX;
@@ -50,7 +51,10 @@ const RETRY_MS: u64 = 1_000;
 /// If a round has waited this long for its first log entry to be applied, it restarts.
 const BEGIN_TIMEOUT_MS: u64 = 10_000;
 
-/// The same for later entries. A restart then wastes work, so this outlasts a stall of the disk.
+/// The longest time for which a precautionary round waits for the writes in its snapshot to arrive as effects.
+const EFFECTS_TIMEOUT_MS: u64 = 20_000;
+
+/// The same as `BEGIN_TIMEOUT_MS` for later entries. A restart then wastes work, so this outlasts a stall of the disk.
 const APPLY_TIMEOUT_MS: u64 = 60_000;
 
 /// The interval at which a round that is applying a page tells the sender to keep its view open.
@@ -78,6 +82,8 @@ pub(in crate::replication) struct AntiEntropyReceiver {
 struct AntiEntropyRound {
     side: ReplicationEndpoint,
     session: u64,
+    /// Whether the round looks for differences that no effect carries, while replication continues.
+    is_precaution: bool,
     /// The node that has opened the view. It keeps serving it if it loses the leadership.
     view_node: Option<NodeId>,
     phase: AntiEntropyPhase,
@@ -133,7 +139,10 @@ impl AntiEntropyRound {
         receiver: &mut EffectReceiver,
         context: &mut ReplicationContext<'_>,
     ) {
-        if self.is_applying() && context.now.mono_ns >= self.sent_at.after_ms(KEEP_ALIVE_MS) {
+        let is_waiting = matches!(self.phase, AntiEntropyPhase::AwaitingEffects(_));
+        if (is_waiting || self.is_applying())
+            && context.now.mono_ns >= self.sent_at.after_ms(KEEP_ALIVE_MS)
+        {
             let fetch = ReplicationMessage::AntiEntropyFetch {
                 session: self.session,
                 from: Bytes::from_static(&[0]),
@@ -141,6 +150,40 @@ impl AntiEntropyRound {
             };
             self.send(id, fetch, receiver, context);
         }
+    }
+
+    /// Proposes the beginning of a round whose view is open, unless its writes can still arrive as effects. Returns whether
+    /// the round was waiting.
+    fn begin_when_due(
+        &mut self,
+        proposer: &mut Proposer<'_>,
+        receiver: &mut EffectReceiver,
+        context: &ReplicationContext<'_>,
+    ) -> bool {
+        let AntiEntropyPhase::AwaitingEffects(snapshot) = &self.phase else {
+            return false;
+        };
+        let is_expected = |(writer, counter): (Incarnation, u64)| {
+            proposer.shard().map(Shard::meta).is_some_and(|meta| {
+                counter > meta.received.get(writer)
+                    && writer != meta.incarnation
+                    && !meta.is_zone_fenced(writer.zone())
+            })
+        };
+        let has_time = context.now.mono_ns < self.requested_at.after_ms(EFFECTS_TIMEOUT_MS);
+        if self.is_precaution && has_time && snapshot.iter().any(is_expected) {
+            return true;
+        }
+
+        let snapshot = snapshot.clone();
+        (self.phase, self.requested_at) =
+            (AntiEntropyPhase::Beginning(snapshot.clone()), context.now);
+        receiver.forget_proposed();
+        proposer.enqueue(Op::AntiEntropyBegin {
+            source: self.side.zone,
+            snapshot,
+        });
+        true
     }
 
     /// Compares the queued ranges with the local keys. Returns the phase that fetches the next ones that
@@ -174,7 +217,7 @@ impl AntiEntropyRound {
         group: &Group,
         context: &ReplicationContext<'_>,
     ) -> Result<AntiEntropyPhase, Error> {
-        let meta = group.shard().map(crate::shard::Shard::meta);
+        let meta = group.shard().map(Shard::meta);
         let can_stage = meta.is_some_and(|meta| meta.promotion_base.is_none());
         let is_copy = can_stage
             && seed_mirror(context.catalog, group.id) != Some(self.side)
@@ -215,6 +258,8 @@ impl AntiEntropyRound {
 enum AntiEntropyPhase {
     /// Waiting for the sender to open a read-only snapshot of its shard.
     Opening,
+    /// Waiting for the writes of the snapshot to arrive as effects. Those that a round joins are missing from the history.
+    AwaitingEffects(VersionVector),
     /// Waiting for the proposed `AntiEntropyBegin` to be applied.
     Beginning(VersionVector),
     /// Waiting for the hashes of the ranges that start at this key.
@@ -274,7 +319,24 @@ impl AntiEntropyReceiver {
         context: &mut ReplicationContext<'_>,
     ) {
         if let Some(side) = self.early_expiry.next_peer(group, receiver, context) {
-            self.start_round(group, receiver, side, context);
+            self.start_precaution(group, receiver, side, context);
+        }
+    }
+
+    /// Like [`Self::start_round`], for a group that replication keeps up to date.
+    pub(in crate::replication) fn start_precaution(
+        &mut self,
+        group: &Group,
+        receiver: &mut EffectReceiver,
+        side: ReplicationEndpoint,
+        context: &mut ReplicationContext<'_>,
+    ) {
+        if self.round.is_some() {
+            return;
+        }
+        self.start_round(group, receiver, side, context);
+        if let Some(round) = self.round.as_mut() {
+            round.is_precaution = logged_snapshot(group).is_none();
         }
     }
 
@@ -293,6 +355,7 @@ impl AntiEntropyReceiver {
         self.round = Some(AntiEntropyRound {
             side,
             session: context.rng.random(),
+            is_precaution: false,
             view_node: None,
             phase: AntiEntropyPhase::Opening,
             ranges: RangeQueue::default(),
@@ -360,7 +423,9 @@ impl AntiEntropyReceiver {
                     received
                 },
             },
-            AntiEntropyPhase::Beginning(_) | AntiEntropyPhase::Ending => return,
+            AntiEntropyPhase::AwaitingEffects(_)
+            | AntiEntropyPhase::Beginning(_)
+            | AntiEntropyPhase::Ending => return,
         };
         round.send(group.id, body, receiver, context);
     }
@@ -376,6 +441,7 @@ impl AntiEntropyReceiver {
         let Some(round) = self.round.as_mut() else {
             return;
         };
+        round.begin_when_due(proposer, receiver, context);
         if round.propose_ready(proposer, context) {
             round.requested_at = context.now;
             if round.is_request_deferred {
@@ -406,6 +472,7 @@ impl AntiEntropyReceiver {
                     .push(OperatorNotice::AntiEntropyFinished { group: group.id });
             }
             AntiEntropyPhase::Opening
+            | AntiEntropyPhase::AwaitingEffects(_)
             | AntiEntropyPhase::Beginning(_)
             | AntiEntropyPhase::FetchingHashes(_)
             | AntiEntropyPhase::Copying(_)
@@ -458,6 +525,9 @@ impl AntiEntropyReceiver {
             return;
         };
         round.keep_view_open(proposer.id(), receiver, context);
+        if round.begin_when_due(proposer, receiver, context) {
+            return;
+        }
 
         let zone = round.side.zone;
         let queued_ms = context.inbound_delay_ms(zone) + context.link_delays.outbound_ms(zone);

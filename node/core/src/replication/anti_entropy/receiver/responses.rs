@@ -8,7 +8,6 @@ use crate::api::peer_message::{RangeStates, ReplicationMessage};
 use crate::api::restart_reason::RestartReason;
 use crate::consensus::{Group, Proposer};
 use crate::ids::{NodeId, ReplicationEndpoint};
-use crate::log::command::Op;
 use crate::replication::ReplicationContext;
 use crate::replication::receiver::EffectReceiver;
 use crate::shard::replication::copy_page::CopyPage;
@@ -42,12 +41,8 @@ impl AntiEntropyReceiver {
                 AntiEntropyPhase::Opening,
             ) if id == session => {
                 round.view_node = Some(node);
-                round.phase = AntiEntropyPhase::Beginning(snapshot.clone());
-                receiver.forget_proposed();
-                proposer.enqueue(Op::AntiEntropyBegin {
-                    source: side.zone,
-                    snapshot,
-                });
+                round.phase = AntiEntropyPhase::AwaitingEffects(snapshot);
+                round.begin_when_due(proposer, receiver, context);
             }
             (
                 ReplicationMessage::AntiEntropyRanges {
@@ -112,6 +107,9 @@ impl AntiEntropyReceiver {
         context: &mut ReplicationContext<'_>,
     ) -> bool {
         if *body == ReplicationMessage::NeedsAntiEntropy {
+            if let Some(round) = self.round.as_mut() {
+                round.is_precaution = false;
+            }
             if !self.completed.is_settling(context.now) {
                 self.start_round(group, receiver, side, context);
             }
