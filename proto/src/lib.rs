@@ -48,7 +48,7 @@ pub const MESSAGE_BYTES_MAX_KEY: &str = "message-bytes-max";
 /// zone forward it to the home zone, if the value is `1`.
 pub const FORWARD_KEY: &str = "forward-to-home";
 
-/// The metadata key whose presence makes a watch report a large map instead of failing.
+/// The metadata key without which a node of the previous release ends a watch at a large map.
 pub const LARGE_MAPS_KEY: &str = "large-maps";
 
 /// The metadata key with which an admin.v1 call that injects a fault specifies the fault's

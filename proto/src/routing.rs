@@ -40,6 +40,26 @@ pub fn shard_of(key: &[u8], shards: u32) -> u32 {
     u32::try_from(shard).unwrap_or(0)
 }
 
+/// Returns the shard that decides the transactions with the op id `id`: bits 16 to 63 of the hash of its last 14 bytes, plus
+/// its first two bytes as a big-endian number, modulo `shards`.
+#[must_use]
+pub fn shard_of_op_id(id: u128, shards: u32) -> u32 {
+    let [high, low, rest @ ..] = id.to_be_bytes();
+    let sum = (fnv1a_64(&rest) >> 16) + u64::from(u16::from_be_bytes([high, low]));
+    u32::try_from(sum % u64::from(shards.max(1))).unwrap_or(0)
+}
+
+/// Returns `id` with the first two bytes for which [`shard_of_op_id`] is `shard`. A transaction whose op id names a shard that
+/// it writes needs no further one.
+#[must_use]
+pub fn op_id_for_shard(id: u128, shard: u32, shards: u32) -> u128 {
+    const OFFSET_SHIFT: u32 = u128::BITS - u16::BITS;
+
+    let (rest, shards) = (id & ((1 << OFFSET_SHIFT) - 1), shards.max(1));
+    let offset = (shard + shards - shard_of_op_id(rest, shards)) % shards;
+    u128::from(offset) << OFFSET_SHIFT | rest
+}
+
 /// Returns the part of `key` to pass to [`shard_of`] in a keyspace with hash tags: the bytes between its first
 /// `{` and the next `}`, or the whole key if there are none.
 #[must_use]
@@ -60,6 +80,17 @@ mod tests {
         assert_eq!(fnv1a_64(b""), 0xcbf2_9ce4_8422_2325);
         assert_eq!(fnv1a_64(b"a"), 0xaf63_dc4c_8601_ec8c);
         assert_eq!(fnv1a_64(b"foobar"), 0x8594_4171_f739_67e8);
+    }
+
+    #[test]
+    fn op_id_names_its_shard_and_moves_to_a_child_in_a_split() {
+        for (id, shards) in [(0, 1), (7, 5), (u128::MAX, 64), (1 << 100, 85)] {
+            for shard in 0..shards {
+                let named = op_id_for_shard(id, shard, shards);
+                assert_eq!(shard_of_op_id(named, shards), shard);
+                assert_eq!(shard_of_op_id(named, 3 * shards) % shards, shard);
+            }
+        }
     }
 
     #[test]

@@ -13,6 +13,7 @@ use meridian_causal::{CausalContext, Content, Dot, OpId, SiblingSet, ZoneId};
 use serde::{Deserialize, Serialize};
 
 use crate::api::write::WriteIntent;
+use crate::catalog::Sharding;
 use crate::ids::{GroupId, KeyspaceId, NodeId, ShardId};
 
 /// Identifies one attempt to commit a transaction. A retry of the same operation is a new attempt.
@@ -117,6 +118,12 @@ pub enum TransactionComparison {
         /// The [digest](meridian_causal::results_digest) of the results.
         digest: u128,
     },
+    /// Always holds, and makes a shard the anchor. It is the last comparison, and never enters a log. Requires feature level
+    /// `OP_ID_ANCHORS`.
+    Anchor {
+        /// The shard.
+        shard: ShardId,
+    },
 }
 
 /// An operation that a transaction executes on one key.
@@ -186,7 +193,20 @@ pub struct ViewHandle {
 }
 
 impl TransactionComparison {
-    /// Returns the compared key, or `None` for a range comparison.
+    /// Returns the shard that evaluates the comparison.
+    pub fn shard(&self, shard_of: impl Fn(&[u8]) -> ShardId) -> ShardId {
+        match self {
+            Self::RangeUnchanged { shard, .. } | Self::Anchor { shard } => *shard,
+            Self::Unchanged { key, .. }
+            | Self::Absent { key }
+            | Self::Exists { key }
+            | Self::Value { key, .. }
+            | Self::Members { key, .. }
+            | Self::Context { key, .. } => shard_of(key),
+        }
+    }
+
+    /// Returns the compared key, if there is one.
     pub const fn key(&self) -> Option<&Bytes> {
         match self {
             Self::Unchanged { key, .. }
@@ -195,7 +215,7 @@ impl TransactionComparison {
             | Self::Value { key, .. }
             | Self::Members { key, .. }
             | Self::Context { key, .. } => Some(key),
-            Self::RangeUnchanged { .. } => None,
+            Self::RangeUnchanged { .. } | Self::Anchor { .. } => None,
         }
     }
 }
@@ -220,25 +240,31 @@ impl TransactionAction {
 impl Transaction {
     /// Returns the anchor shard, whose group decides the transaction.
     ///
-    /// This is the shard of the first written key. Without a write, it is the shard of the first
-    /// comparison or, failing that, of the first read.
+    /// Unless a comparison names it, this is the shard of the first written key. Without a write, it is the shard of the
+    /// first comparison or, failing that, of the first read.
     pub fn anchor(&self, shard_of: impl Fn(&[u8]) -> ShardId) -> ShardId {
+        if let Some(TransactionComparison::Anchor { shard }) = self.compare.last() {
+            return *shard;
+        }
         let actions = || self.then.iter().chain(&self.otherwise);
         if let Some(write) = actions().find(|action| action.is_write()) {
             return shard_of(write.key());
         }
-        let compared = self.compare.first().map(|compare| match compare {
-            TransactionComparison::RangeUnchanged { shard, .. } => *shard,
-            TransactionComparison::Unchanged { key, .. }
-            | TransactionComparison::Absent { key }
-            | TransactionComparison::Exists { key }
-            | TransactionComparison::Value { key, .. }
-            | TransactionComparison::Members { key, .. }
-            | TransactionComparison::Context { key, .. } => shard_of(key),
-        });
-        compared
+
+        self.compare
+            .first()
+            .map(|compare| compare.shard(&shard_of))
             .or_else(|| actions().next().map(|action| shard_of(action.key())))
             .unwrap_or_default()
+    }
+
+    /// Moves the anchor to the shard that the op id determines. All transactions with one op id then meet in one log, even
+    /// if they have other keys.
+    pub fn anchor_by_op_id(&mut self, sharding: Sharding) {
+        let shard = sharding.shard_of_op_id(self.op_id.id);
+        if self.anchor(|key| sharding.shard_of(key)) != shard {
+            self.compare.push(TransactionComparison::Anchor { shard });
+        }
     }
 }
 

@@ -29,6 +29,13 @@ impl Sharding {
         shard_of(tag.unwrap_or(key), self.shards)
     }
 
+    /// Returns the shard that decides the transactions with the op id `id`. After a split, it is a child of the earlier one.
+    pub fn shard_of_op_id(self, id: u128) -> ShardId {
+        let [high, low, rest @ ..] = id.to_be_bytes();
+        let offset = u64::from(u16::from_be_bytes([high, low]));
+        shard_of_hash((key_hash(&rest) >> 16) + offset, self.shards)
+    }
+
     /// Returns whether `shard` may have the key whose [`key_hash`] is `hash`. With hash tags, any shard may.
     pub(crate) fn may_store_hash(self, shard: ShardId, hash: u64) -> bool {
         self.has_hash_tags || shard_of_hash(hash, self.shards) == shard

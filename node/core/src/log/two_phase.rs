@@ -111,6 +111,7 @@ impl TransactionComparison {
                 return KEY_COMPARISON_BYTES + key.len();
             }
             Self::RangeUnchanged { from, to, .. } => from.len() + to.len(),
+            Self::Anchor { .. } => return 0,
             Self::Value { key, value } => key.len() + value.len(),
             Self::Members { key, ops, .. } => {
                 key.len()

@@ -184,6 +184,13 @@ impl Core {
             .get(&op_key)
             .and_then(|id| self.coordinations.open.get_mut(id))
         {
+            // The result of another transaction with this op id would not be true of this one.
+            if attempt.transaction != transaction {
+                let op_id = transaction.op_id;
+                self.tracker
+                    .respond(routed.origin, Err(Error::OutcomeUnknown { op_id }));
+                return;
+            }
             attempt.origins.push(routed.origin);
             attempt.deadline_ns = attempt.deadline_ns.max(routed.deadline_ns);
             return;
@@ -301,6 +308,10 @@ impl Core {
                 return self.handle_growth(id, shard, growth);
             }
             Ok(_) => shard_timeout_error(),
+            // The participant has committed an earlier attempt, of which the anchor has no result.
+            Err(Error::OpIdReused { op_id }) => {
+                return self.abort_attempt(id, Error::OutcomeUnknown { op_id });
+            }
             Err(error) => error,
         };
         let has_leader_hint = matches!(error, Error::NotLeader { leader: Some(_) });

@@ -18,8 +18,13 @@ use crate::node_context::NodeContext;
 
 impl NodeContext {
     pub(super) fn check_transaction(transaction: &Transaction) -> Result<(), Error> {
-        let operations =
-            transaction.compare.len() + transaction.then.len() + transaction.otherwise.len();
+        let has_anchor = matches!(
+            transaction.compare.last(),
+            Some(TransactionComparison::Anchor { .. })
+        );
+        let operations = transaction.compare.len() - usize::from(has_anchor)
+            + transaction.then.len()
+            + transaction.otherwise.len();
         check_limit(
             "the number of operations in the transaction",
             operations,
@@ -75,24 +80,15 @@ impl NodeContext {
         let sharding = sharding.ok_or(Error::KeyspaceNotFound)?;
         let mut parts: BTreeMap<ShardId, TransactionPart> = BTreeMap::new();
         for compare in &transaction.compare {
-            let shard = match compare {
-                TransactionComparison::RangeUnchanged { shard, .. } => *shard,
-                TransactionComparison::Unchanged { key, .. }
-                | TransactionComparison::Absent { key }
-                | TransactionComparison::Exists { key }
-                | TransactionComparison::Value { key, .. }
-                | TransactionComparison::Members { key, .. }
-                | TransactionComparison::Context { key, .. } => sharding.shard_of(key),
-            };
+            let shard = compare.shard(|key| sharding.shard_of(key));
             if shard.0 >= sharding.shards {
                 let message = format!("the keyspace has no shard {}", shard.0);
                 return Err(Error::InvalidArgument { message });
             }
-            parts
-                .entry(shard)
-                .or_default()
-                .compare
-                .push(compare.clone());
+            let part = parts.entry(shard).or_default();
+            if !matches!(compare, TransactionComparison::Anchor { .. }) {
+                part.compare.push(compare.clone());
+            }
         }
         for action in &transaction.then {
             let part = parts.entry(sharding.shard_of(action.key())).or_default();

@@ -79,6 +79,7 @@ pub(crate) fn holds(
         TransactionComparison::RangeUnchanged {
             from, to, stamp, ..
         } => range_reads::stamp(&TolerantRead(read), prefix, from, to)? == Some(*stamp),
+        TransactionComparison::Anchor { .. } => true,
         TransactionComparison::Absent { key } => !set(key)?.has_live(),
         TransactionComparison::Exists { key } => set(key)?.has_live(),
         TransactionComparison::Value { key, value } => {

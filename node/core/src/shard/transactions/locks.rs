@@ -219,6 +219,7 @@ impl ShardLocks {
             | TransactionComparison::Value { key, .. }
             | TransactionComparison::Members { key, .. }
             | TransactionComparison::Context { key, .. } => self.writer_of(key),
+            TransactionComparison::Anchor { .. } => None,
         }
     }
 }

@@ -76,6 +76,7 @@ pub(super) fn reads_key(query: &Query, key: &Bytes) -> bool {
             | TransactionComparison::Value { key: read, .. }
             | TransactionComparison::Members { key: read, .. }
             | TransactionComparison::Context { key: read, .. } => read == key,
+            TransactionComparison::Anchor { .. } => false,
         }),
     }
 }

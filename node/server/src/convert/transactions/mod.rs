@@ -22,10 +22,12 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use meridian_core::api::request::{Query, Read, ReadLevel, Request, ShardRequest};
 use meridian_core::api::transaction::{Transaction, TransactionAction, TransactionComparison};
+use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_core::catalog::users::Permission;
 use meridian_core::ids::ShardId;
 use meridian_core::limits::{TRANSACTION_BYTES_MAX, TRANSACTION_OPERATIONS_MAX};
 use meridian_proto::kv::v1 as kv;
+use meridian_proto::routing::op_id_for_shard;
 
 use super::request_scope::{ActionKeys, PreparedRequest, RequestScope};
 use crate::access::ProtectedResource;
@@ -48,7 +50,8 @@ impl RequestScope<'_> {
         new_id: impl FnOnce() -> u128,
     ) -> Result<PreparedRequest, ApiError> {
         let operations = transact.compare.len() + transact.then.len() + transact.otherwise.len();
-        if operations == 0 {
+        let has_op_id = transact.op_id.is_some();
+        if operations == 0 && !has_op_id {
             let message = "a transaction must contain at least one comparison or action";
             return Err(ApiError::invalid("INVALID_ARGUMENT", message));
         }
@@ -57,7 +60,7 @@ impl RequestScope<'_> {
         let zones = self.transaction_zones(&transact)?;
         let compare = self.comparisons_from_wire(transact.compare)?;
         let read = self.read_keys(&compare);
-        let transaction = Transaction {
+        let mut transaction = Transaction {
             keyspace: self.keyspace.id,
             op_id,
             then: self.actions_from_wire(transact.then, &read)?,
@@ -67,7 +70,12 @@ impl RequestScope<'_> {
         let actions = transaction.then.iter().chain(&transaction.otherwise);
         let accesses = self.compare_accesses(&transaction.compare);
         let accesses = accesses.chain(actions.flat_map(|action| self.action_accesses(action)));
-        let authorized = self.permissions.authorize_all(accesses)?;
+        let lookup = (operations == 0)
+            .then_some((Permission::Write, ProtectedResource::AnyKey(self.keyspace)));
+        let authorized = self.permissions.authorize_all(accesses.chain(lookup))?;
+
+        self.choose_anchor(&mut transaction, has_op_id);
+        let op_id = transaction.op_id;
         Ok(PreparedRequest {
             authorized,
             shard: transaction.anchor(|key| self.shard_of(key)),
@@ -80,6 +88,24 @@ impl RequestScope<'_> {
             all_versions: false,
             op_id: Some(op_id),
         })
+    }
+
+    /// Lets the shard that the op id determines decide the transaction. An op id that this node has generated is changed to
+    /// name the anchor instead.
+    fn choose_anchor(&self, transaction: &mut Transaction, is_op_id_given: bool) {
+        let Some(sharding) = self.catalog.sharding_of(self.keyspace.id) else {
+            return;
+        };
+        if !is_op_id_given {
+            let anchor = transaction.anchor(|key| sharding.shard_of(key));
+            transaction.op_id.id = op_id_for_shard(
+                transaction.op_id.id,
+                anchor.0.into(),
+                sharding.shards.into(),
+            );
+        } else if self.catalog.level >= FeatureLevel::OP_ID_ANCHORS {
+            transaction.anchor_by_op_id(sharding);
+        }
     }
 
     /// Returns the number of zones that the highest level of the transaction's writes requires.
@@ -100,25 +126,13 @@ impl RequestScope<'_> {
         check_size(validate.compare.len(), bytes)?;
         let mut by_shard: BTreeMap<ShardId, Vec<TransactionComparison>> = BTreeMap::new();
         for compare in self.comparisons_from_wire(validate.compare)? {
-            let shard = self.shard_for_compare(&compare);
+            let shard = compare.shard(|key| self.shard_of(key));
             by_shard.entry(shard).or_default().push(compare);
         }
         let shards = by_shard.into_iter();
         Ok(shards
             .map(|(shard, compare)| ShardComparisons { shard, compare })
             .collect())
-    }
-
-    fn shard_for_compare(&self, compare: &TransactionComparison) -> ShardId {
-        match compare {
-            TransactionComparison::RangeUnchanged { shard, .. } => *shard,
-            TransactionComparison::Unchanged { key, .. }
-            | TransactionComparison::Absent { key }
-            | TransactionComparison::Exists { key }
-            | TransactionComparison::Value { key, .. }
-            | TransactionComparison::Members { key, .. }
-            | TransactionComparison::Context { key, .. } => self.shard_of(key),
-        }
     }
 
     /// Returns the read permissions that a transaction's comparisons need, because their outcomes
@@ -128,6 +142,7 @@ impl RequestScope<'_> {
         compare: &'b [TransactionComparison],
     ) -> impl Iterator<Item = (Permission, ProtectedResource<'b>)> + 'b {
         let resource = |comparison: &'b TransactionComparison| match comparison {
+            TransactionComparison::Anchor { .. } => ProtectedResource::AnyKey(self.keyspace),
             TransactionComparison::RangeUnchanged { from, to, .. } => {
                 let to = Some(&to[..]).filter(|to| !to.is_empty());
                 ProtectedResource::Range(self.keyspace, (from, to))

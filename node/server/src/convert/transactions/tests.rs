@@ -493,3 +493,14 @@ fn repeated_transaction_has_no_results() {
     });
     assert!(response.repeated && response.results.is_empty());
 }
+
+#[test]
+fn clients_and_cores_agree_on_the_shard_of_an_op_id() {
+    for (id, shards) in [(0, 1), (7, 5), (u128::MAX, 256), (0xabcd << 112 | 99, 85)] {
+        let shard = meridian_core::catalog::Sharding::by_key(shards).shard_of_op_id(id);
+        assert_eq!(
+            u32::from(shard.0),
+            meridian_proto::routing::shard_of_op_id(id, shards.into())
+        );
+    }
+}

@@ -6,13 +6,17 @@ use az::SaturatingAs;
 use bytes::Bytes;
 use meridian_causal::{CausalContext, Dot, OpId, SiblingSet, TransactionTag, parent_key};
 
-use super::{ResolvedTxnPart, WritePlan, action_results, conflict_error, into_writes, keys_to_get};
+use super::{
+    OTHERWISE_MARK, ResolvedTxnPart, THEN_MARK, WritePlan, action_results, conflict_error,
+    into_writes, keys_to_get,
+};
 use crate::api::internal_requests::InternalResponse;
 use crate::api::request::Response;
 use crate::api::stored_reads::ParticipantReads;
 use crate::api::transaction::{
     PrepareVote, TransactionComparison, TransactionId, TransactionPart, TxnDecision, WrittenParts,
 };
+use crate::catalog::feature_level::FeatureLevel;
 use crate::error::Error;
 use crate::limits::PREPARED_TRANSACTIONS_MAX;
 use crate::log::two_phase::{DecideOp, PrepareOp, ResolveOp};
@@ -92,6 +96,16 @@ impl Applier<'_, '_, '_> {
             let what = "the table of prepared transactions".to_owned();
             return Ok(Some(Error::Overloaded { what }));
         }
+
+        // Before this level, a shard with a written key was the anchor.
+        if self.meta.feature_level >= FeatureLevel::OP_ID_ANCHORS
+            && self
+                .lookup_op_id(op.op_id)?
+                .is_some_and(|record| matches!(record.key_hash, THEN_MARK | OTHERWISE_MARK))
+        {
+            return Ok(Some(Error::OpIdReused { op_id: op.op_id }));
+        }
+
         let is_late = op.op_id.stamp_ms < self.meta.op_floor_ms
             || self
                 .lookup_op_id(OpId {
@@ -288,6 +302,7 @@ fn compared_ranges(part: &TransactionPart) -> Vec<(Bytes, Bytes)> {
             | TransactionComparison::Exists { .. }
             | TransactionComparison::Value { .. }
             | TransactionComparison::Members { .. }
+            | TransactionComparison::Anchor { .. }
             | TransactionComparison::Context { .. } => None,
         })
         .collect()
