@@ -282,6 +282,7 @@ fn read_result_size(result: &ReadResult) -> usize {
             keys.map(Bytes::len).sum::<usize>() + OVERHEAD
         }
         ReadResult::Changes(WatchResult::Feed(page)) => page.size_bytes() + OVERHEAD,
+        ReadResult::Changes(WatchResult::Events(page)) => page.size_bytes() + OVERHEAD,
         ReadResult::Changes(WatchResult::Inheritance(page)) => page.encoded_bytes() + OVERHEAD,
         ReadResult::Changes(WatchResult::Page { changes, .. }) => {
             let sizes = changes
@@ -342,6 +343,7 @@ fn compare_bytes(compare: &[TransactionComparison]) -> usize {
                     .sum::<usize>()
         }
         TransactionComparison::Value { key, value } => key.len() + value.len(),
+        TransactionComparison::Anchor { .. } => 0,
     };
     compare.iter().map(size).sum()
 }

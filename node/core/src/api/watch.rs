@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::api::cache_invalidation::ChangePosition;
 use crate::api::feed::{FeedPage, FeedRequest, InheritanceRequest, InheritedPage};
+use crate::api::feed_events::{EventsPage, EventsRequest};
 use crate::api::redis_script_keys::is_script_key;
 use crate::ids::GroupId;
 
@@ -36,12 +37,14 @@ pub enum ChangesRequest {
         /// The limits of the page.
         limits: WatchPageLimits,
     },
-    /// The next page after a cursor from any zone.
+    /// Like `Events`, from a node of the previous release or during the upgrade.
     Feed(Box<FeedRequest>),
     /// An empty page that ends at the start of the retained history.
     Oldest,
     /// The next page of the history that a successor inherits.
     Inheritance(Box<InheritanceRequest>),
+    /// The next page after a cursor from any zone. Requires feature level `FEED_STATES`.
+    Events(Box<EventsRequest>),
 }
 
 /// The keys that a watcher subscribes to.
@@ -83,6 +86,8 @@ pub enum WatchResult {
     Feed(Box<FeedPage>),
     /// The page for [`ChangesRequest::Inheritance`].
     Inheritance(Box<InheritedPage>),
+    /// The page for [`ChangesRequest::Events`].
+    Events(Box<EventsPage>),
 }
 
 impl WatchSelection {

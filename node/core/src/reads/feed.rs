@@ -3,9 +3,13 @@
 use az::SaturatingAs;
 use meridian_storage::Read;
 
+use super::feed_cursors::PageCursors;
+use super::feed_states::StatePage;
 use super::history::{History, HistoryPage};
+use super::watch::head_position;
 use super::watch_event::{EventFilter, to_key_changes};
-use crate::api::feed::{FeedPage, FeedRequest, InheritanceRequest, InheritedPage};
+use crate::api::feed::{FeedPage, InheritanceRequest, InheritedPage};
+use crate::api::feed_events::{EventsPage, EventsRequest, FeedEvent};
 use crate::api::watch::{WatchPageLimits, WatchResult};
 use crate::catalog::Sharding;
 use crate::error::Error;
@@ -19,41 +23,64 @@ pub(super) fn read_events(
     read: &dyn Read,
     group: GroupId,
     meta: &ShardMeta,
-    request: &FeedRequest,
+    request: &EventsRequest,
 ) -> Result<WatchResult, Error> {
-    let history = History::open(read, group, meta)?;
-    let Some(after) = history.adopt(request.after.clone(), &request.finished)? else {
+    let page = |page| Ok(WatchResult::Events(Box::new(page)));
+    let (after, head) = (&request.after.feed, head_position(meta));
+    let is_own = after.group == group && after.position.incarnation == head.incarnation;
+    if is_own && after.position.change > head.change {
+        return page(EventsPage::empty(request.after.clone(), false));
+    }
+
+    let mut history = History::open(read, group, meta)?;
+    history.omits_superseded = !request.wants_states;
+    let Some((cursors, start)) = PageCursors::open(&history, meta, request)? else {
         return Ok(WatchResult::Compacted(history.floor_position()));
     };
-    let HistoryPage {
-        entries,
-        through,
-        more,
-        logged_ms,
-    } = history.read_page(after, &|key| request.selection.covers(key), request.limits)?;
-
-    // Inherited entries have the change numbers of another group, so the events get their index instead.
-    let filter = EventFilter::new(group, meta);
-    let (mut changes, mut cursors) = (Vec::new(), Vec::new());
-    for (mut entry, cursor) in entries {
-        entry.change.number = cursors.len().saturating_as();
-        changes.extend(filter.visible_change(read, entry.change)?);
-        cursors.push(cursor);
-    }
     let reader = LogicalKeyReader::as_logged(read, group.into());
-    let (changes, last) =
-        to_key_changes(changes, reader, meta.conflict_policy, request.limits.bytes)?;
+    if let Some(from) = cursors.pending.conflicts_from.clone()
+        && request.limits.changes > 0
+    {
+        return page(StatePage::new(reader, meta, request, cursors).of_conflicts(&from, start)?);
+    }
 
-    let cursor_after = |index: u64| cursors.get(index.saturating_as::<usize>()).cloned();
-    let events = changes
-        .into_iter()
-        .filter_map(|change| cursor_after(change.number).map(|cursor| (change, cursor)));
-    Ok(WatchResult::Feed(Box::new(FeedPage {
+    let entries = history.read_page(start, &|key| request.selection.covers(key), request.limits)?;
+    page(if request.wants_states {
+        StatePage::new(reader, meta, request, cursors).of_history(entries)?
+    } else {
+        let filter = EventFilter::new(group, meta);
+        written_events(entries, &filter, reader, &cursors, request.limits.bytes)?
+    })
+}
+
+/// Returns the events of a watch without states.
+fn written_events(
+    page: HistoryPage,
+    filter: &EventFilter,
+    reader: LogicalKeyReader<'_>,
+    cursors: &PageCursors,
+    bytes_max: usize,
+) -> Result<EventsPage, Error> {
+    // Inherited entries have the change numbers of another group, so the events get their index instead.
+    let (mut changes, mut positions) = (Vec::new(), Vec::new());
+    for (mut entry, position) in page.entries {
+        entry.change.number = positions.len().saturating_as();
+        changes.extend(filter.visible_change(reader.read, entry.change)?);
+        positions.push(position);
+    }
+    let (changes, last) = to_key_changes(changes, reader, filter.policy, bytes_max)?;
+
+    let after = |index: u64| positions.get(index.saturating_as::<usize>()).cloned();
+    let events = changes.into_iter().filter_map(|change| {
+        let cursor = cursors.at(after(change.number)?);
+        Some(FeedEvent::written(change, cursor))
+    });
+    Ok(EventsPage {
         events: events.collect(),
-        through: last.and_then(cursor_after).unwrap_or(through),
-        more: more || last.is_some(),
-        first_logged_ms: logged_ms.map(|(first, _)| first),
-    })))
+        through: cursors.at(last.and_then(after).unwrap_or(page.through)),
+        more: page.more || last.is_some(),
+        first_logged_ms: page.logged_ms.map(|(first, _)| first),
+    })
 }
 
 /// Returns an empty page that ends at the start of the history.
@@ -85,7 +112,7 @@ pub(super) fn read_inheritance(
     request: &InheritanceRequest,
 ) -> Result<WatchResult, Error> {
     let history = History::open(read, group, meta)?;
-    let adopted = request.after.clone().map(|after| history.adopt(after, &[]));
+    let adopted = request.after.clone().map(|after| history.adopt(after));
     let (from, start, is_first) = match request.after.clone().zip(adopted.transpose()?.flatten()) {
         Some((from, start)) => (from, start, false),
         None => (history.oldest(), history.oldest(), true),

@@ -5,8 +5,10 @@ use std::collections::BTreeMap;
 use meridian_causal::{Incarnation, VersionVector};
 
 use super::watch::low_bits;
-use crate::api::feed::{FeedCursor, FeedRequest};
+use crate::api::feed::FeedCursor;
+use crate::api::feed_events::{EventsRequest, WatchCursor};
 use crate::api::watch::{WatchPageLimits, WatchSelection};
+use crate::catalog::feature_level::FeatureLevel;
 use crate::catalog::{Catalog, Keyspace};
 use crate::config::FeedBugs;
 use crate::ids::{GroupId, KeyspaceId, ShardId};
@@ -21,7 +23,7 @@ pub struct FeedPosition {
     /// The newest revision of a catalog by which the watcher has read. An older one may lack its writers.
     pub catalog_revision: u64,
     /// The cursor in each watched shard.
-    pub cursors: BTreeMap<ShardId, FeedCursor>,
+    pub cursors: BTreeMap<ShardId, WatchCursor>,
 }
 
 /// The reason why a position cannot continue in a keyspace of its lineage.
@@ -66,31 +68,36 @@ impl FeedPosition {
         group: GroupId,
         selection: WatchSelection,
         limits: WatchPageLimits,
-    ) -> Option<FeedRequest> {
+        wants_states: bool,
+    ) -> Option<EventsRequest> {
         self.catalog_revision = self.catalog_revision.max(catalog.revision);
         let is_current = catalog.revision == self.catalog_revision;
         let after = self.cursors.get(&group.shard)?.clone();
 
-        let origin = catalog.group_of(after.group.keyspace, after.group.shard, after.group.zone);
+        let FeedCursor {
+            group: last,
+            position,
+            ..
+        } = after.feed;
+        let origin = catalog.group_of(last.keyspace, last.shard, last.zone);
         let is_rolled_back = origin.is_some_and(|origin| {
-            origin.id == after.group && low_bits(origin.incarnation) != after.position.incarnation
+            origin.id == last && low_bits(origin.incarnation) != position.incarnation
         });
-        if is_current && is_rolled_back && after.group != group {
+        if is_current && is_rolled_back && last != group {
             return None;
         }
 
-        let writers = after
-            .delivered
-            .iter()
-            .flat_map(VersionVector::iter)
-            .map(|(writer, _)| writer);
-        Some(FeedRequest {
+        let seen = after.seen();
+        let writers = seen.iter().map(|(writer, _)| writer);
+        Some(EventsRequest {
             finished: writers
                 .filter(|writer| is_current && is_finished(catalog, group, *writer))
                 .collect(),
             after,
             selection,
             limits,
+            wants_states,
+            may_omit: catalog.level >= FeatureLevel::FEED_STATES,
         })
     }
 }
@@ -98,19 +105,34 @@ impl FeedPosition {
 /// Whether `writer` no longer exists, and the surviving zones have exchanged its writes.
 fn is_finished(catalog: &Catalog, group: GroupId, writer: Incarnation) -> bool {
     let keyspace = catalog.keyspaces.get(&group.keyspace);
-    let predecessor = keyspace.and_then(|keyspace| catalog.keyspaces.get(&keyspace.predecessor?));
+    // During an alter, a group has writes of its predecessor or of its successor.
+    let mut relatives = catalog.keyspaces.values().filter(|other| {
+        keyspace.is_some_and(|own| own.lineage == other.lineage && own.id != other.id)
+    });
     let mut groups = keyspace
         .into_iter()
         .flat_map(|keyspace| keyspace.groups_of(group.shard));
 
-    predecessor.is_none_or(|old| old.groups.iter().all(|old| old.incarnation != writer))
+    relatives.all(|other| other.groups.iter().all(|other| other.incarnation != writer))
         && !catalog.is_retiring(writer.zone())
         && groups.all(|other| other.incarnation != writer && !other.disk_lost)
 }
 
 impl FeedBugs {
     /// Corrupts a cursor with which a watcher is about to read `group`.
-    pub fn corrupt(self, group: GroupId, after: &mut FeedCursor) {
+    pub fn corrupt(self, group: GroupId, cursor: &mut WatchCursor) {
+        let after = &mut cursor.feed;
+        if self.move_keeps_stale_state.is_on() {
+            let reported = std::mem::take(&mut cursor.pending.reported);
+            after
+                .delivered
+                .iter_mut()
+                .for_each(|writes| writes.join(&reported));
+        }
+        if self.policy_keeps_stale_state.is_on() {
+            cursor.hides_losers = None;
+        }
+
         let (is_split, left) = (after.group.keyspace != group.keyspace, after.group.zone);
         let is_move = !is_split && left != group.zone;
         let shift = |(writer, counter): (Incarnation, u64)| {

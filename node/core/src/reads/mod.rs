@@ -9,7 +9,9 @@
 
 pub(crate) mod backup_delta;
 pub mod feed;
+mod feed_cursors;
 pub mod feed_position;
+mod feed_states;
 mod field_conflicts;
 mod history;
 mod key_count;

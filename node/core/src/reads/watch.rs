@@ -74,9 +74,17 @@ pub fn serve_query(read: &dyn Read, query: &ChangesQuery) -> Result<WatchResult,
             selection,
             limits,
         } => read_page(read, query.group, *after, selection, *limits),
-        ChangesRequest::Feed(request) => {
+        ChangesRequest::Events(request) => {
             with_meta(&|meta| feed::read_events(read, group, meta, request))
         }
+        ChangesRequest::Feed(request) => with_meta(&|meta| {
+            let result = feed::read_events(read, group, meta, &(**request).clone().into())?;
+            Ok(if let WatchResult::Events(page) = result {
+                WatchResult::Feed(Box::new((*page).into()))
+            } else {
+                result
+            })
+        }),
         ChangesRequest::Oldest => with_meta(&|meta| feed::read_oldest(read, group, meta)),
         ChangesRequest::Inheritance(request) => {
             with_meta(&|meta| feed::read_inheritance(read, group, meta, request))
@@ -163,8 +171,8 @@ impl ChangeWindow<'_> {
         meta: &ShardMeta,
         group: GroupId,
     ) -> Result<(Vec<WatchedChange>, u64), Error> {
-        for (incarnation, received) in meta.received.iter() {
-            let kept = (meta.outbox_floor.get(incarnation), received);
+        for (incarnation, _) in meta.received.iter() {
+            let kept @ (_, received) = meta.outbox_range(incarnation);
             let after = self.after;
             let seen = outbox::find_last_matching(read, self.place, incarnation, kept, |frame| {
                 frame.change <= after

@@ -59,7 +59,7 @@ pub(super) struct EventFilter {
     place: ShardPrefix,
     /// The incarnation of the shard's own writes.
     incarnation: Incarnation,
-    policy: ConflictPolicy,
+    pub(super) policy: ConflictPolicy,
 }
 
 impl EventFilter {
