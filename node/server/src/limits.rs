@@ -261,9 +261,9 @@ pub(crate) const WATCH_PAGE_CHANGES: u64 = 512;
 /// incarnation. A single change always fits.
 pub(crate) const WATCH_PAGE_BYTES: usize = 256 << 10;
 
-/// After this many changes to keys that a watcher does not watch, the node sends it the current
-/// revision, so that a resumed watch skips those changes.
-pub(crate) const WATCH_SKIPPED_MAX: u64 = 16_384;
+/// The same as `WATCH_PROGRESS_INTERVAL` if changes to other keys have advanced the revision. A busy shard discards its
+/// history within seconds, and a client that reconnects must not be behind it.
+pub(crate) const WATCH_ADVANCE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The number of entries in a page of a scan whose client specifies no limit.
 pub(crate) const SCAN_LIMIT_DEFAULT: u32 = 100;

@@ -263,6 +263,7 @@ async fn watcher_sees_a_transaction_from_another_zone_and_all_zones_agree() {
         keyspace: KEYSPACE.into(),
         keys: Some(kv::watch_request::Keys::Prefix("".into())),
         from: Vec::new().into(),
+        ..Default::default()
     };
     let started = eventually(async || cluster.kv(2).await.watch(watch.clone()).await);
     let mut changes = started.await.unwrap().into_inner();

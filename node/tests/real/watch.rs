@@ -27,6 +27,7 @@ impl ResumableWatch {
             keyspace: String::new(),
             keys: Some(kv::watch_request::Keys::Prefix(prefix.into())),
             from,
+            ..Default::default()
         };
         let mut client = cluster.kv(index).await;
         let mut stream = client.watch(request).await?.into_inner();

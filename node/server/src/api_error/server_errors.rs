@@ -287,6 +287,13 @@ impl ApiError {
         Self::new("COMPACTED", Code::OutOfRange, message)
     }
 
+    /// Creates the error for a watch whose keyspace no longer exists, although another may have its name.
+    pub(crate) fn keyspace_replaced() -> Self {
+        let message = "cannot continue the watch: its keyspace has been deleted, or replaced by a restore; read the keys again \
+            and start a new watch";
+        Self::new("COMPACTED", Code::OutOfRange, message)
+    }
+
     /// Creates the error for a watcher that reads its events too slowly. The watcher can resume
     /// from the last revision that it received.
     pub(crate) fn watch_too_slow(timeout: Duration) -> Self {

@@ -39,7 +39,8 @@ impl<'t> ReadKeys<'t> {
             }
             TransactionComparison::Absent { .. }
             | TransactionComparison::Exists { .. }
-            | TransactionComparison::Members { .. } => {}
+            | TransactionComparison::Members { .. }
+            | TransactionComparison::Anchor { .. } => {}
         }
     }
 }

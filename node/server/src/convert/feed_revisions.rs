@@ -1,6 +1,5 @@
-//! The revisions that are valid in every zone. Each event carries one, so the layout omits what is usually implied.
-//!
-//! A watch also resumes from a revision of `watch_revisions`, which a consumer may have stored.
+//! Opens the revisions of every version, which a consumer may have stored, and seals those of version 3. Nodes issue
+//! that version until the upgrade is finished, and then those of `revision_parts`.
 
 use std::collections::BTreeSet;
 
@@ -15,13 +14,14 @@ use meridian_core::reads::watch::ChangePosition;
 use serde::{Deserialize, Serialize};
 
 use super::request_scope::RequestScope;
+use super::revision_parts;
 use super::watch_revisions::{self, ShardPositions};
 use crate::api_error::ApiError;
 
 const TOKEN_VERSION: u8 = 3;
 
 /// Added to `FeedCursor::expired_ms`, so that its value in a shard without expiries takes one byte.
-const EXPIRED_OFFSET: u64 = 2;
+pub(super) const EXPIRED_OFFSET: u64 = 2;
 
 #[derive(Serialize, Deserialize)]
 struct FeedPayload {
@@ -46,12 +46,35 @@ struct ShardEntry {
     until_arrival: u64,
     inherited: u64,
     expired: u64,
-    /// The zone, nonce and counter of each writer.
-    delivered: Option<Vec<(ZoneId, [u8; 6], u64)>>,
+    delivered: Option<PackedWrites>,
+}
+
+/// A version vector, as the zone, nonce and counter of each writer.
+#[derive(Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct PackedWrites(Vec<(ZoneId, [u8; 6], u64)>);
+
+impl PackedWrites {
+    pub(super) fn new(writes: &VersionVector) -> Self {
+        let pack = |(writer, counter): (Incarnation, u64)| {
+            let [_, _, nonce @ ..] = writer.nonce().to_be_bytes();
+            (writer.zone(), nonce, counter)
+        };
+        Self(writes.iter().map(pack).collect())
+    }
+
+    pub(super) fn unpack(&self) -> VersionVector {
+        let unpack = |(zone, nonce, counter): &(ZoneId, [u8; 6], u64)| {
+            let nonce = nonce
+                .iter()
+                .fold(0, |high, byte| high << 8 | u64::from(*byte));
+            (Incarnation::new(*zone, nonce), *counter)
+        };
+        self.0.iter().map(unpack).collect()
+    }
 }
 
 /// Returns the revision of `position`, whose keyspace is that of `scope`.
-pub(crate) fn seal(scope: &RequestScope<'_>, position: &FeedPosition) -> Bytes {
+pub(super) fn seal(scope: &RequestScope<'_>, position: &FeedPosition) -> Bytes {
     let first = position.cursors.values().next();
     let mut payload = FeedPayload {
         lineage: scope.keyspace.lineage,
@@ -59,14 +82,14 @@ pub(crate) fn seal(scope: &RequestScope<'_>, position: &FeedPosition) -> Bytes {
         catalog_revision: position.catalog_revision,
         keyspace: position.keyspace,
         usual: first.map_or((ZoneId::GLOBAL, 0), |cursor| {
-            (cursor.group.zone, cursor.group.epoch)
+            (cursor.feed.group.zone, cursor.feed.group.epoch)
         }),
         cursors: Vec::new(),
     };
     let entries = position
         .cursors
         .iter()
-        .map(|(shard, cursor)| payload.encode(*shard, cursor));
+        .map(|(shard, cursor)| payload.encode(*shard, &cursor.feed));
     payload.cursors = entries.collect();
     watch_revisions::seal_payload(scope, TOKEN_VERSION, &payload)
 }
@@ -77,28 +100,58 @@ pub(crate) fn open(
     token: &[u8],
     watched: &BTreeSet<ShardId>,
 ) -> Result<FeedPosition, ApiError> {
-    if token.first() != Some(&TOKEN_VERSION) {
-        return open_change_numbers(scope, token, watched);
+    let opened = match token.first() {
+        Some(&revision_parts::TOKEN_VERSION) => revision_parts::open(scope, token),
+        Some(&TOKEN_VERSION) => open_whole(scope, token),
+        Some(&watch_revisions::TOKEN_VERSION) => return open_change_numbers(scope, token, watched),
+        Some(_) | None => return Err(watch_revisions::not_issued_here()),
+    };
+
+    // The keyspace may have been restored from a backup of the cluster or the keyspace that has issued the revision.
+    let is_restored = scope.keyspace.token_epoch() > 0;
+    let (lineage, position) = opened.map_err(|error| {
+        if is_restored {
+            ApiError::keyspace_replaced()
+        } else {
+            error
+        }
+    })?;
+    if lineage != scope.keyspace.lineage {
+        let exists = scope
+            .catalog
+            .keyspaces
+            .values()
+            .any(|other| other.lineage == lineage);
+        return Err(if lineage >= scope.catalog.next_keyspace {
+            mismatch_error(PositionMismatch::Newer)
+        } else if exists && !is_restored {
+            watch_revisions::other_keyspace()
+        } else {
+            ApiError::keyspace_replaced()
+        });
     }
 
+    position
+        .continue_in(scope.keyspace, watched.iter().copied())
+        .map_err(mismatch_error)
+}
+
+/// Opens a revision of version 3, and returns its lineage and its position.
+fn open_whole(
+    scope: &RequestScope<'_>,
+    token: &[u8],
+) -> Result<(KeyspaceId, FeedPosition), ApiError> {
     let payload: FeedPayload = watch_revisions::verify_and_decode(scope, TOKEN_VERSION, token)?;
-    if payload.lineage != scope.keyspace.lineage {
-        return Err(watch_revisions::other_keyspace());
-    }
-
+    let cursors = payload.cursors.iter();
     let position = FeedPosition {
         keyspace: payload.keyspace,
         shards: payload.shards,
         catalog_revision: payload.catalog_revision,
-        cursors: payload
-            .cursors
-            .iter()
-            .map(|entry| (entry.shard, payload.decode(entry)))
+        cursors: cursors
+            .map(|entry| (entry.shard, payload.decode(entry).into()))
             .collect(),
     };
-    position
-        .continue_in(scope.keyspace, watched.iter().copied())
-        .map_err(mismatch_error)
+    Ok((payload.lineage, position))
 }
 
 /// Opens a revision of version 2. Change numbers have a meaning in the zones that share the issuer's groups.
@@ -127,7 +180,7 @@ pub(crate) fn from_change_numbers(
             .catalog
             .serving_group(scope.keyspace.id, shard, scope.zone);
         let group = group.ok_or_else(|| ApiError::no_replica(shard))?;
-        Ok((shard, FeedCursor::at(group.id, position)))
+        Ok((shard, FeedCursor::at(group.id, position).into()))
     };
     Ok(FeedPosition {
         keyspace: scope.keyspace.id,
@@ -159,10 +212,6 @@ impl FeedPayload {
     }
 
     fn encode(&self, shard: ShardId, cursor: &FeedCursor) -> ShardEntry {
-        let writer = |(writer, counter): (Incarnation, u64)| {
-            let [_, _, nonce @ ..] = writer.nonce().to_be_bytes();
-            (writer.zone(), nonce, counter)
-        };
         let implied = implied_incarnation(cursor.delivered.as_ref(), cursor.group);
         ShardEntry {
             shard,
@@ -172,24 +221,12 @@ impl FeedPayload {
             until_arrival: cursor.arrived_at.saturating_sub(cursor.position.change),
             inherited: cursor.inherited,
             expired: cursor.expired_ms.wrapping_add(EXPIRED_OFFSET),
-            delivered: cursor
-                .delivered
-                .as_ref()
-                .map(|writes| writes.iter().map(writer).collect()),
+            delivered: cursor.delivered.as_ref().map(PackedWrites::new),
         }
     }
 
     fn decode(&self, entry: &ShardEntry) -> FeedCursor {
-        let writer = |(zone, nonce, counter): &(ZoneId, [u8; 6], u64)| {
-            let nonce = nonce
-                .iter()
-                .fold(0, |high, byte| high << 8 | u64::from(*byte));
-            (Incarnation::new(*zone, nonce), *counter)
-        };
-        let delivered = entry
-            .delivered
-            .as_ref()
-            .map(|writers| writers.iter().map(writer).collect());
+        let delivered = entry.delivered.as_ref().map(PackedWrites::unpack);
         let group = entry.group.unwrap_or_else(|| self.usual_group(entry.shard));
         FeedCursor {
             position: ChangePosition {
@@ -207,7 +244,7 @@ impl FeedPayload {
     }
 }
 
-fn implied_incarnation(delivered: Option<&VersionVector>, group: GroupId) -> u32 {
+pub(super) fn implied_incarnation(delivered: Option<&VersionVector>, group: GroupId) -> u32 {
     let mut writers = delivered.into_iter().flat_map(VersionVector::iter);
     let own = writers.find(|(writer, _)| writer.zone() == group.zone);
     own.map_or(0, |(writer, _)| writer.nonce().wrapping_as())
@@ -215,16 +252,24 @@ fn implied_incarnation(delivered: Option<&VersionVector>, group: GroupId) -> u32
 
 #[cfg(test)]
 mod tests {
+    use meridian_core::api::omitted_writers::OmittedWriters;
+    use meridian_core::catalog::feature_level::FeatureLevel;
     use meridian_core::catalog::{Catalog, Keyspace, Policy};
 
+    use super::revision_parts::RevisionParts;
     use super::*;
+
+    fn seal(scope: &RequestScope<'_>, position: &FeedPosition) -> Bytes {
+        RevisionParts::new(scope, position).whole(scope, position)
+    }
 
     fn catalog(id: u32, shards: u16) -> Catalog {
         let mut keyspace = Keyspace::new(KeyspaceId(id), "default", shards, Policy::default());
         keyspace.lineage = KeyspaceId(1);
         Catalog {
             revision: 1,
-
+            next_keyspace: KeyspaceId(9),
+            level: FeatureLevel::NEWEST,
             keyspaces: [(keyspace.id, keyspace)].into(),
             ..Catalog::default()
         }
@@ -255,7 +300,7 @@ mod tests {
                 arrived_at: position.change,
                 ..FeedCursor::at(group, position)
             };
-            (ShardId(shard), cursor)
+            (ShardId(shard), cursor.into())
         };
         FeedPosition {
             keyspace: KeyspaceId(keyspace),
@@ -274,11 +319,61 @@ mod tests {
         let (catalog, mut position) = (catalog(1, 5), position(1));
         assert!(seal(&scope(&catalog, 1), &position).len() < 240);
 
-        let moved = position.cursors.get_mut(&ShardId(3)).unwrap();
+        let moved = &mut position.cursors.get_mut(&ShardId(3)).unwrap().feed;
         (moved.group.zone, moved.inherited, moved.expired_ms) = (ZoneId(2), 7, 1_800_000_000_000);
         moved.arrived_at += 40;
         let token = seal(&scope(&catalog, 1), &position);
         assert_eq!(open(&scope(&catalog, 3), &token, &all(5)), Ok(position));
+    }
+
+    #[test]
+    fn revision_of_the_previous_release_opens() {
+        let (catalog, position) = (catalog(1, 5), position(1));
+        let token = super::seal(&scope(&catalog, 1), &position);
+        assert_eq!(open(&scope(&catalog, 3), &token, &all(5)), Ok(position));
+    }
+
+    #[test]
+    fn changed_parts_add_up_to_the_whole_revision() {
+        let (catalog, mut position) = (catalog(1, 5), position(1));
+        let scope = scope(&catalog, 1);
+        let mut parts = RevisionParts::new(&scope, &position);
+        let first = parts.take_changed(&scope, &position);
+        let mut known: Vec<Bytes> = first.into_iter().map(|part| part.content).collect();
+
+        let cursor = position.cursors.get_mut(&ShardId(3)).unwrap();
+        let writes = cursor.feed.delivered.clone().unwrap();
+        (cursor.omitted, cursor.hides_losers) = (Some(OmittedWriters::of(&writes)), Some(true));
+        (cursor.pending.exposed, cursor.pending.conflicts_from) = (writes, Some("k".into()));
+        parts.update(&scope, ShardId(3), cursor);
+        let changed = parts.take_changed(&scope, &position);
+        assert_eq!(changed.len(), 2);
+        for part in changed {
+            known[part.index as usize] = part.content;
+        }
+
+        assert!(parts.take_changed(&scope, &position).is_empty());
+        assert_eq!(known.concat(), seal(&scope, &position));
+        assert_eq!(open(&scope, &known.concat(), &all(5)), Ok(position));
+    }
+
+    #[test]
+    fn revision_of_a_deleted_keyspace_is_compacted_and_that_of_another_is_rejected() {
+        let old = catalog(1, 5);
+        let token = seal(&scope(&old, 1), &position(1));
+        let mut new = catalog(2, 5);
+        new.keyspaces.get_mut(&KeyspaceId(2)).unwrap().lineage = KeyspaceId(2);
+        let reason = |catalog: &Catalog| {
+            open(&scope(catalog, 1), &token, &all(5))
+                .unwrap_err()
+                .reason()
+                .to_owned()
+        };
+        assert_eq!(reason(&new), "COMPACTED");
+
+        let other = Keyspace::new(KeyspaceId(1), "other", 5, Policy::default());
+        new.keyspaces.insert(other.id, other);
+        assert_eq!(reason(&new), "BAD_TOKEN");
     }
 
     #[test]

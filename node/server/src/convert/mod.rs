@@ -30,6 +30,7 @@ mod raft;
 mod replication;
 pub(crate) mod request_scope;
 pub(crate) mod responses;
+pub(crate) mod revision_parts;
 pub(crate) mod sessions;
 #[cfg(test)]
 mod tests;

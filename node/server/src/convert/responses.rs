@@ -201,11 +201,24 @@ impl RequestScope<'_> {
         })
     }
 
-    /// Builds the watch event for `change`. `revision` is the token that resumes the watch after
-    /// this event.
-    pub(crate) fn watch_event(&self, change: WatchedChange, revision: Bytes) -> kv::WatchEvent {
+    /// Builds a watch event, without its revision.
+    pub(crate) fn watch_event(
+        &self,
+        change: WatchedChange,
+        state: Option<&SiblingSet>,
+    ) -> kv::WatchEvent {
+        let read = |set| kv::GetResponse {
+            staleness_unknown: true,
+            ..self.get_all_response(
+                &change.key,
+                set,
+                ReadLevel::Eventual,
+                ResponseMeta::default(),
+            )
+        };
         kv::WatchEvent {
-            deleted: !change.content.is_live(),
+            state: state.map(read),
+            deleted: !state.map_or_else(|| change.content.is_live(), SiblingSet::has_live),
             value: super::maps::describe_oversized(&change.content)
                 .or_else(|| change.content.visible_value())
                 .unwrap_or_default(),
@@ -220,7 +233,7 @@ impl RequestScope<'_> {
                 id: Bytes::copy_from_slice(&tag.id.to_be_bytes()),
                 parts: u32::from(tag.parts),
             }),
-            revision,
+            ..kv::WatchEvent::default()
         }
     }
 

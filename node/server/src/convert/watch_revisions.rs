@@ -14,8 +14,8 @@ use std::collections::BTreeMap;
 use super::request_scope::RequestScope;
 use crate::api_error::ApiError;
 
-const TOKEN_VERSION: u8 = 2;
-const MAC_BYTES: usize = 16;
+pub(super) const TOKEN_VERSION: u8 = 2;
+pub(super) const MAC_BYTES: usize = 16;
 const DOMAIN: &[u8] = b"meridian watch revision";
 
 /// A watcher's position in each shard's stream of changes.
@@ -104,6 +104,15 @@ pub(crate) fn open(
     found.ok_or_else(other_keys)
 }
 
+/// Compares two MACs as `blake3::Hash` values, whose comparison takes constant time.
+pub(super) fn is_same_mac(one: &[u8; MAC_BYTES], other: &[u8; MAC_BYTES]) -> bool {
+    blake3::hash(one) == blake3::hash(other)
+}
+
+pub(super) fn not_issued_here() -> ApiError {
+    bad_token("the watch revision was not issued by this cluster")
+}
+
 pub(super) fn other_keyspace() -> ApiError {
     bad_token("the watch revision was issued for another keyspace")
 }
@@ -120,14 +129,11 @@ pub(super) fn verify_and_decode<T: DeserializeOwned>(
     expected_version: u8,
     token: &[u8],
 ) -> Result<T, ApiError> {
-    let not_issued_here = || bad_token("the watch revision was not issued by this cluster");
     let (version, rest) = token.split_first().ok_or_else(not_issued_here)?;
     let (claimed, body) = rest
         .split_first_chunk::<MAC_BYTES>()
         .ok_or_else(not_issued_here)?;
-    // Compare the MACs as `blake3::Hash` values, whose comparison takes constant time.
-    let is_authentic = blake3::hash(claimed) == blake3::hash(&compute_mac(scope, *version, body));
-    if *version != expected_version || !is_authentic {
+    if *version != expected_version || !is_same_mac(claimed, &compute_mac(scope, *version, body)) {
         return Err(not_issued_here());
     }
     match postcard::from_bytes(body) {
@@ -136,7 +142,7 @@ pub(super) fn verify_and_decode<T: DeserializeOwned>(
     }
 }
 
-fn compute_mac(scope: &RequestScope<'_>, version: u8, body: &[u8]) -> [u8; MAC_BYTES] {
+pub(super) fn compute_mac(scope: &RequestScope<'_>, version: u8, body: &[u8]) -> [u8; MAC_BYTES] {
     let mut hasher = blake3::Hasher::new_keyed(&scope.catalog.token_key);
     hasher.update(DOMAIN);
     if version != TOKEN_VERSION {

@@ -115,6 +115,7 @@ pub(super) fn watch(prefix: &'static str) -> kv::WatchRequest {
         keyspace: orders(),
         keys: Some(kv::watch_request::Keys::Prefix(prefix.into())),
         from: Bytes::new(),
+        ..Default::default()
     }
 }
 

@@ -9,6 +9,7 @@ use meridian_core::Error;
 use meridian_core::api::request::{Query, Read, ReadLevel, ReadResult, Response};
 use meridian_core::api::watch::{ChangesQuery, ChangesRequest};
 use meridian_core::catalog::Catalog;
+use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_core::ids::{GroupId, ShardId};
 use meridian_core::reads::watch::{self, WatchResult};
 
@@ -68,6 +69,7 @@ impl ChangeSource {
             WatchResult::Compacted(_)
             | WatchResult::NoReplica
             | WatchResult::Feed(_)
+            | WatchResult::Events(_)
             | WatchResult::Inheritance(_) => Err(ApiError::no_replica(shard)),
         };
         results.into_iter().map(position).collect()
@@ -135,7 +137,15 @@ impl ChangeSource {
     ) -> Result<Vec<(ShardId, WatchResult)>, ApiError> {
         let groups: Vec<GroupId> = queries.iter().map(|query| query.group).collect();
         let call = |query: ChangesQuery| {
-            changes_call(query.group, query.request, self.authorized).with_forwarding(self.forward)
+            // The replica may run the previous release.
+            let request = if catalog.level < FeatureLevel::FEED_STATES
+                && let ChangesRequest::Events(request) = query.request
+            {
+                ChangesRequest::Feed(Box::new((*request).into()))
+            } else {
+                query.request
+            };
+            changes_call(query.group, request, self.authorized).with_forwarding(self.forward)
         };
         let calls = &self.service.calls;
         let responses = calls
@@ -148,6 +158,9 @@ impl ChangeSource {
         for (group, response) in groups.into_iter().zip(responses) {
             let mut result =
                 changes_result(response).map_err(|error| watch_error(error, catalog))?;
+            if let WatchResult::Feed(page) = result {
+                result = WatchResult::Events(Box::new((*page).into()));
+            }
             let subscribe = || self.service.remote_shards.subscribe(calls, group);
             let poller = self.pollers.entry(group.shard).or_insert_with(subscribe);
             // The poller wakes the watcher only once for a change, which another replica may have
@@ -158,13 +171,14 @@ impl ChangeSource {
                     more,
                     changes,
                 } => Some((*through, more, changes.is_empty())),
-                WatchResult::Feed(page) => Some((
-                    page.through.position,
+                WatchResult::Events(page) => Some((
+                    page.through.feed.position,
                     &mut page.more,
                     page.events.is_empty(),
                 )),
                 WatchResult::Compacted(_)
                 | WatchResult::NoReplica
+                | WatchResult::Feed(_)
                 | WatchResult::Inheritance(_) => None,
             };
             if let Some((through, more @ false, is_empty)) = end

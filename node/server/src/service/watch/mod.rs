@@ -13,6 +13,7 @@
 mod change_source;
 mod history_start;
 mod key_waiters;
+mod messages;
 mod queue;
 mod remote_poller;
 mod stalled_node;
@@ -43,6 +44,7 @@ use crate::service::keyspace_lookup::find_scope;
 use change_source::ChangeSource;
 pub(super) use history_start::history_starts;
 pub use key_waiters::{ChangeSeen, KeyWaiters};
+use messages::MessageWriter;
 pub use remote_poller::RemoteShardPollers;
 use stalled_node::check_receives_changes;
 use task::WatchTask;
@@ -58,7 +60,7 @@ impl KvService {
     ) -> Result<WatchStream, ApiError> {
         self.admit()?;
         let account = super::account_of(&call)?;
-        let (metadata, mut extensions, request) = call.into_parts();
+        let (_, mut extensions, request) = call.into_parts();
         let principal = extensions.remove::<Principal>();
         let principal = principal.ok_or_else(ApiError::login_failed)?;
         let catalog = self.calls.cluster.catalog();
@@ -82,12 +84,19 @@ impl KvService {
         let groups = self.serving_groups(&catalog, keyspace, &shards)?;
         let mut source = ChangeSource::new(self.clone(), authorized, forward);
         let current = source.positions(&catalog, &groups).await?;
-        let position = if request.from.is_empty() {
+        let mut position = if request.from.is_empty() {
             feed_revisions::from_change_numbers(&scope, current)?
         } else {
             feed_revisions::open(&scope, &request.from, &shards)?
         };
+        if let Some(session) = scope.decode_session(&request.session)? {
+            for (shard, cursor) in &mut position.cursors {
+                cursor.pending.exposed.join(&session.for_shard(shard.0));
+            }
+        }
+
         let (sender, receiver) = queue::bounded(WATCH_MESSAGES_MAX, WATCH_TIMEOUT, account);
+        let served_by = self.calls.cluster.local.served_by();
         let task = WatchTask {
             service: self.clone(),
             principal: principal.clone(),
@@ -95,13 +104,16 @@ impl KvService {
             groups,
             source,
             selection,
-            position,
+            messages: MessageWriter::new(
+                sender,
+                served_by,
+                &scope,
+                position,
+                request.revision_parts,
+            ),
             from: request.from,
             registration,
-            sender,
-            skipped: 0,
-            pending_since_ms: BTreeMap::new(),
-            lists_large_maps: metadata.contains_key(meridian_proto::LARGE_MAPS_KEY),
+            wants_states: request.states,
         };
         let stream = receiver.into_stream(task.run());
         let check = move |permissions: &Permissions| check(permissions).map(drop);

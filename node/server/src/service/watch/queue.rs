@@ -57,12 +57,9 @@ impl EventSender {
         }
     }
 
-    /// Queues an optional message without waiting. The message is dropped if the queue is full.
-    pub(super) fn send_or_drop(&self, message: kv::WatchResponse) {
-        if let Ok(slot) = self.messages.try_reserve() {
-            let charge = self.account.charge(message.encoded_len());
-            slot.send((message, charge));
-        }
+    /// Returns whether a message can be queued without waiting.
+    pub(super) fn has_room(&self) -> bool {
+        self.messages.capacity() > 0
     }
 }
 
@@ -149,15 +146,10 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn optional_message_is_dropped_when_the_queue_is_full() {
-        let (event_sender, event_receiver) = bounded(1, Duration::from_secs(10), account());
-        event_sender.send_or_drop(message(1));
-        event_sender.send_or_drop(message(2));
-        drop(event_sender);
-        let all: Vec<_> = event_receiver
-            .into_stream(async { ApiError::draining() })
-            .collect()
-            .await;
-        assert_eq!(all.len(), 2, "{all:?}");
+    async fn full_queue_has_no_room() {
+        let (event_sender, _receiver) = bounded(1, Duration::from_secs(10), account());
+        assert!(event_sender.has_room());
+        event_sender.send(message(1)).await.unwrap();
+        assert!(!event_sender.has_room());
     }
 }

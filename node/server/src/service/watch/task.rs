@@ -6,36 +6,28 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use meridian_core::Error;
-use meridian_core::api::feed::{FeedCursor, FeedPage};
+use meridian_core::api::feed_events::EventsPage;
 use meridian_core::api::store_validity::StoreValidity;
 use meridian_core::api::watch::{
-    ChangesQuery, ChangesRequest, WatchPageLimits, WatchResult, WatchSelection, WatchedChange,
+    ChangesQuery, ChangesRequest, WatchPageLimits, WatchResult, WatchSelection,
 };
 use meridian_core::catalog::Catalog;
-use meridian_core::error::EffectStatus;
-use meridian_core::ids::{GroupId, ShardId};
+use meridian_core::ids::{GroupId, KeyspaceId, ShardId};
 use meridian_core::limits::VALUE_SIZE_BYTES_MAX;
-use meridian_core::reads::feed_position::FeedPosition;
-use meridian_proto::kv::v1 as kv;
-use prost::Message as _;
+use tokio::time::{Instant, timeout_at};
 
 use super::change_source::ChangeSource;
-use super::queue::EventSender;
+use super::messages::MessageWriter;
 use super::stalled_node::check_idle_watch;
 use super::watched_shards;
 use crate::access::{Permissions, Principal};
 use crate::api_error::ApiError;
 use crate::convert::feed_revisions;
-use crate::convert::maps::require_whole;
 use crate::convert::request_scope::RequestScope;
 use crate::cores::change_notifier::WatcherRegistration;
-use crate::limits::{
-    PAGE_BYTES_MAX, WATCH_PAGE_BYTES, WATCH_PAGE_CHANGES, WATCH_PROGRESS_INTERVAL,
-    WATCH_SKIPPED_MAX,
-};
+use crate::limits::{WATCH_PAGE_BYTES, WATCH_PAGE_CHANGES, WATCH_PROGRESS_INTERVAL};
 use crate::memory::BufferCharge;
 use crate::service::KvService;
-use crate::service::size_limit::{ENVELOPE_BYTES, PageBudget};
 
 /// Maximum number of shards that are read in one batch. It bounds the memory that one watcher uses.
 const SHARDS_PER_READ: usize = 8;
@@ -59,17 +51,11 @@ pub(super) struct WatchTask {
     pub(super) groups: BTreeMap<ShardId, GroupId>,
     pub(super) source: ChangeSource,
     pub(super) selection: WatchSelection,
-    pub(super) position: FeedPosition,
+    pub(super) messages: MessageWriter,
     /// The revision from which the client has resumed, if any.
     pub(super) from: Bytes,
     pub(super) registration: WatcherRegistration,
-    pub(super) sender: EventSender,
-    /// The number of changes to unwatched keys since the client was last sent a revision.
-    pub(super) skipped: u64,
-    /// For each shard that has more changes, the time at which the zone logged its last page.
-    pub(super) pending_since_ms: BTreeMap<ShardId, u64>,
-    /// Whether a map that is too large for one value is reported without its fields.
-    pub(super) lists_large_maps: bool,
+    pub(super) wants_states: bool,
 }
 
 impl WatchTask {
@@ -90,6 +76,7 @@ impl WatchTask {
         };
         tokio::select! {
             ended = self.stream_changes() => match ended {
+                Err(error) if error.reason() == Error::KeyspaceNotFound.reason() => ApiError::keyspace_replaced(),
                 Err(error) => error,
                 Ok(never) => match never {},
             },
@@ -125,6 +112,7 @@ impl WatchTask {
                     behind.remove(&shard);
                 }
             }
+            self.send_progress().await?;
         }
     }
 
@@ -132,41 +120,44 @@ impl WatchTask {
     /// therefore knows that this zone can serve it.
     async fn start(&mut self) -> Result<(), ApiError> {
         if !self.from.is_empty() {
-            self.sender
-                .send(self.message(Vec::new(), self.from.clone()))
-                .await?;
+            self.messages.send_start(self.from.clone()).await?;
         }
 
         let shards: Vec<ShardId> = self.groups.keys().copied().collect();
         let pages = self.read_pages(&shards, CHECK_LIMITS).await?;
-        self.position.cursors.extend(
-            pages
-                .into_iter()
-                .map(|(shard, page, _)| (shard, page.through)),
-        );
+        let scope = scope(&self.service, &self.catalog, self.keyspace())?;
+        for (shard, page, _) in pages {
+            self.messages.advance(&scope, shard, page.through);
+        }
 
         if self.from.is_empty() {
-            self.send_events(Vec::new()).await?;
+            self.messages.send_events(&scope, Vec::new()).await?;
         }
         Ok(())
     }
 
-    /// Waits for changes, and returns the shards to read.
+    /// Waits for changes, and returns the shards to read. Meanwhile, the client is sent its revision.
     ///
-    /// If nothing changes for a while, this sends the client its current revision, unless
-    /// the queue to the client is full. It then returns all shards, so that a missed notification
-    /// cannot hide a change for long, or fails if this node receives no changes.
+    /// If nothing changes for a while, this returns all shards, so that a missed notification cannot hide a change for long,
+    /// or fails if this node receives no changes.
     async fn wait_for_changes(&mut self) -> Result<BTreeSet<ShardId>, ApiError> {
-        let changed = self.registration.wait_for_change();
-        if let Ok(changed) = tokio::time::timeout(WATCH_PROGRESS_INTERVAL, changed).await {
-            return Ok(changed);
+        let idle_at = Instant::now() + WATCH_PROGRESS_INTERVAL;
+        while Instant::now() < idle_at {
+            let until = idle_at.min(Instant::now() + self.messages.time_to_progress());
+            if let Ok(changed) = timeout_at(until, self.registration.wait_for_change()).await {
+                return Ok(changed);
+            }
+            self.send_progress().await?;
         }
 
-        if let Ok(revision) = self.revision() {
-            self.sender.send_or_drop(self.message(Vec::new(), revision));
-        }
-        check_idle_watch(&self.service.calls.status.health(), self.scope()?.keyspace)?;
+        let scope = scope(&self.service, &self.catalog, self.keyspace())?;
+        check_idle_watch(&self.service.calls.status.health(), scope.keyspace)?;
         Ok(self.groups.keys().copied().collect())
+    }
+
+    async fn send_progress(&mut self) -> Result<(), ApiError> {
+        let scope = scope(&self.service, &self.catalog, self.keyspace())?;
+        self.messages.send_progress(&scope).await
     }
 
     /// Switches the watch to the latest cluster metadata, in which the keyspace may have been
@@ -176,40 +167,39 @@ impl WatchTask {
         if catalog.revision == self.catalog.revision {
             return Ok(());
         }
-        let lineage = self.scope()?.keyspace.lineage;
-        self.catalog = Arc::clone(&catalog);
+        let lineage = scope(&self.service, &self.catalog, self.keyspace())?
+            .keyspace
+            .lineage;
+        let before = std::mem::replace(&mut self.catalog, Arc::clone(&catalog));
 
         let mut open = catalog.open_keyspaces();
-        if let Some(successor) =
-            open.find(|other| other.lineage == lineage && other.id != self.position.keyspace)
+        let current = open.find(|other| other.lineage == lineage);
+        if let Some(current) =
+            current.filter(|one| one.id != self.keyspace() || catalog.level != before.level)
         {
-            let shards = watched_shards(&catalog, successor, &self.selection);
-            let position = self.position.continue_in(successor, shards.iter().copied());
-            self.position = position.map_err(feed_revisions::mismatch_error)?;
-            self.registration.move_to(successor.id, shards);
+            let shards = watched_shards(&catalog, current, &self.selection);
+            let position = self
+                .messages
+                .position
+                .continue_in(current, shards.iter().copied());
+            let position = position.map_err(feed_revisions::mismatch_error)?;
+            self.messages
+                .move_to(&scope(&self.service, &catalog, current.id)?, position);
+            self.registration.move_to(current.id, shards);
             self.source.forget_groups();
-            self.pending_since_ms.clear();
         }
 
-        self.principal
-            .permissions()
-            .check_route(self.scope()?.keyspace)?;
-        let shards = self.position.cursors.keys().copied().collect();
+        let keyspace = scope(&self.service, &catalog, self.keyspace())?.keyspace;
+        self.principal.permissions().check_route(keyspace)?;
+        let shards = self.messages.position.cursors.keys().copied().collect();
         self.groups = self
             .service
-            .serving_groups(&catalog, self.position.keyspace, &shards)?;
+            .serving_groups(&catalog, keyspace.id, &shards)?;
         Ok(())
     }
 
-    fn scope(&self) -> Result<RequestScope<'_>, ApiError> {
-        let keyspace = self.catalog.keyspaces.get(&self.position.keyspace);
-        Ok(RequestScope {
-            catalog: &self.catalog,
-            keyspace: keyspace.ok_or_else(|| ApiError::from_core(Error::KeyspaceNotFound))?,
-            zone: self.service.calls.cluster.local.zone,
-            times: self.service.calls.cluster.clock.times(),
-            permissions: Permissions::none(),
-        })
+    const fn keyspace(&self) -> KeyspaceId {
+        self.messages.position.keyspace
     }
 
     /// Reads the next page of changes of each of `shards`.
@@ -217,7 +207,7 @@ impl WatchTask {
         &mut self,
         shards: &[ShardId],
         limits: WatchPageLimits,
-    ) -> Result<Vec<(ShardId, FeedPage, BufferCharge)>, ApiError> {
+    ) -> Result<Vec<(ShardId, EventsPage, BufferCharge)>, ApiError> {
         let queries = shards.iter().map(|shard| self.query(*shard, limits));
         let queries: Vec<_> = queries
             .collect::<Option<_>>()
@@ -233,7 +223,7 @@ impl WatchTask {
                 .get(&shard)
                 .ok_or_else(|| ApiError::no_replica(shard))?;
             let page = into_page(*group, result)?;
-            let charge = self.sender.account.charge(page.size_bytes());
+            let charge = self.messages.sender.account.charge(page.size_bytes());
             Ok((shard, page, charge))
         });
         charged.collect()
@@ -242,137 +232,65 @@ impl WatchTask {
     /// Returns the query for a shard's next page, or `None` if the watch cannot continue.
     fn query(&mut self, shard: ShardId, limits: WatchPageLimits) -> Option<ChangesQuery> {
         let (group, selection) = (*self.groups.get(&shard)?, self.selection.clone());
-        let request = self
-            .position
-            .request(&self.catalog, group, selection, limits)?;
+        let position = &mut self.messages.position;
+        let request =
+            position.request(&self.catalog, group, selection, limits, self.wants_states)?;
         Some(ChangesQuery {
             group,
-            request: ChangesRequest::Feed(Box::new(request)),
+            request: ChangesRequest::Events(Box::new(request)),
         })
     }
 
     /// Sends a page of changes to the client, and returns whether the shard has more changes.
-    async fn send_page(&mut self, shard: ShardId, page: FeedPage) -> Result<bool, ApiError> {
-        self.pending_since_ms
+    async fn send_page(&mut self, shard: ShardId, page: EventsPage) -> Result<bool, ApiError> {
+        let scope = scope(&self.service, &self.catalog, self.keyspace())?;
+        let messages = &mut self.messages;
+        messages
+            .pending_since_ms
             .extend(page.first_logged_ms.map(|since_ms| (shard, since_ms)));
         self.registration
-            .set_pending_since(self.oldest_pending_ms());
+            .set_pending_since(messages.oldest_pending_ms());
 
-        let events = self.emit_events(shard, page.events)?;
-        let change = page.through.position.change;
-        let before = self.position.cursors.insert(shard, page.through);
-        if let Some(before) = before.filter(|_| events.is_empty()) {
-            self.skipped = self
-                .skipped
-                .saturating_add(change.saturating_sub(before.position.change));
-        }
-        if !events.is_empty() || self.skipped > WATCH_SKIPPED_MAX {
-            self.send_events(events).await?;
+        let events = page.events.into_iter();
+        let events: Vec<_> = events
+            .map(|event| messages.pass(&scope, shard, event))
+            .collect();
+        messages.advance(&scope, shard, page.through);
+        if !events.is_empty() {
+            messages.send_events(&scope, events).await?;
         }
 
         if !page.more {
-            self.pending_since_ms.remove(&shard);
+            messages.pending_since_ms.remove(&shard);
             self.registration
-                .set_pending_since(self.oldest_pending_ms());
+                .set_pending_since(messages.oldest_pending_ms());
         }
         Ok(page.more)
     }
-
-    fn oldest_pending_ms(&self) -> Option<u64> {
-        self.pending_since_ms.values().copied().min()
-    }
-
-    /// Converts one shard's changes to watch events, and advances the watch past them. Each event
-    /// carries the revision from which a watch continues after it.
-    fn emit_events(
-        &mut self,
-        shard: ShardId,
-        changes: Vec<(WatchedChange, FeedCursor)>,
-    ) -> Result<Vec<kv::WatchEvent>, ApiError> {
-        let mut events = Vec::with_capacity(changes.len());
-        for (change, cursor) in changes {
-            if !self.lists_large_maps {
-                require_whole(&change.key, change.content.map(), EffectStatus::None)?;
-            }
-            self.position.cursors.insert(shard, cursor);
-            let scope = self.scope()?;
-            events.push(scope.watch_event(change, feed_revisions::seal(&scope, &self.position)));
-        }
-        Ok(events)
-    }
-
-    fn revision(&self) -> Result<Bytes, ApiError> {
-        Ok(feed_revisions::seal(&self.scope()?, &self.position))
-    }
-
-    fn message(&self, events: Vec<kv::WatchEvent>, revision: Bytes) -> kv::WatchResponse {
-        kv::WatchResponse {
-            events,
-            revision,
-            served_by: Some(self.service.calls.cluster.local.served_by()),
-            pending_since_ms: self.oldest_pending_ms().unwrap_or(0),
-        }
-    }
-
-    async fn send_events(&mut self, events: Vec<kv::WatchEvent>) -> Result<(), ApiError> {
-        self.skipped = 0;
-        let mut batches = split_into_batches(events);
-        let last = batches.pop().unwrap_or_default();
-        for batch in batches {
-            let through = batch.last().map(|event| event.revision.clone());
-            let message = self.message(batch, through.unwrap_or_default());
-            self.sender.send(message).await?;
-        }
-        let message = self.message(last, self.revision()?);
-        self.sender.send(message).await
-    }
 }
 
-fn into_page(group: GroupId, result: WatchResult) -> Result<FeedPage, ApiError> {
+fn scope<'a>(
+    service: &KvService,
+    catalog: &'a Catalog,
+    keyspace: KeyspaceId,
+) -> Result<RequestScope<'a>, ApiError> {
+    let keyspace = catalog.keyspaces.get(&keyspace);
+    Ok(RequestScope {
+        catalog,
+        keyspace: keyspace.ok_or_else(|| ApiError::from_core(Error::KeyspaceNotFound))?,
+        zone: service.calls.cluster.local.zone,
+        times: service.calls.cluster.clock.times(),
+        permissions: Permissions::none(),
+    })
+}
+
+fn into_page(group: GroupId, result: WatchResult) -> Result<EventsPage, ApiError> {
     match result {
-        WatchResult::Feed(page) => Ok(*page),
+        WatchResult::Events(page) => Ok(*page),
         WatchResult::Compacted(_) => Err(ApiError::compacted()),
-        WatchResult::Page { .. } | WatchResult::NoReplica | WatchResult::Inheritance(_) => {
-            Err(ApiError::no_replica(group.shard))
-        }
-    }
-}
-
-/// Splits `events`, in order, into batches that each fit in one message. Always returns at least
-/// one batch.
-fn split_into_batches(events: Vec<kv::WatchEvent>) -> Vec<Vec<kv::WatchEvent>> {
-    let (mut batches, mut batch) = (Vec::new(), Vec::new());
-    let new_budget = || PageBudget::new(PAGE_BYTES_MAX, ENVELOPE_BYTES);
-    let mut budget = new_budget();
-    for event in events {
-        let bytes = event.encoded_len();
-        if !budget.try_add(bytes) {
-            batches.push(std::mem::take(&mut batch));
-            budget = new_budget();
-            budget.try_add(bytes);
-        }
-        batch.push(event);
-    }
-    batches.push(batch);
-    batches
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn events_are_split_in_order_into_messages_within_the_size_limit() {
-        let event = |n: usize| kv::WatchEvent {
-            key: vec![0; n].into(),
-            value: vec![0; 1 << 20].into(),
-            ..kv::WatchEvent::default()
-        };
-        let batches = split_into_batches((1..=7).map(event).collect());
-        let keys =
-            |batch: &Vec<kv::WatchEvent>| batch.iter().map(|event| event.key.len()).collect();
-        let keys: Vec<Vec<usize>> = batches.iter().map(keys).collect();
-        assert_eq!(keys, [vec![1, 2], vec![3, 4], vec![5, 6], vec![7]]);
-        assert_eq!(super::split_into_batches(Vec::new()), [Vec::new()]);
+        WatchResult::Page { .. }
+        | WatchResult::NoReplica
+        | WatchResult::Feed(_)
+        | WatchResult::Inheritance(_) => Err(ApiError::no_replica(group.shard)),
     }
 }
