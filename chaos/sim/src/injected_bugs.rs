@@ -245,6 +245,14 @@ pub enum InjectedBug {
     SplitDropsEntry,
     /// A watcher that continues in a successor receives writes again.
     SplitRepeatsWrite,
+    /// A watcher keeps the states of a zone that was behind.
+    MoveKeepsStaleState,
+    /// A watcher keeps the states from before a change of the conflict policy.
+    PolicyKeepsStaleState,
+    /// A retirement discards the history.
+    RetirementDropsHistory,
+    /// The first written key of a transaction determines its anchor.
+    AnchorByFirstKey,
     /// A leader rejects a retried write without checking whether it has applied it.
     RejectWithoutOpIdCheck,
     /// A former leader reports that no time is left on any lease.
@@ -378,6 +386,10 @@ impl InjectedBug {
             Self::PulseConfirmsRead => &mut bugs.rest.pulse_confirms_read,
             Self::RestWithFollowerBehind => &mut bugs.rest.with_follower_behind,
             Self::RestPastExpiry => &mut bugs.rest.past_expiry,
+            Self::MoveKeepsStaleState => &mut bugs.feed.move_keeps_stale_state,
+            Self::PolicyKeepsStaleState => &mut bugs.feed.policy_keeps_stale_state,
+            Self::RetirementDropsHistory => &mut bugs.feed.retirement_drops_history,
+            Self::AnchorByFirstKey => &mut bugs.feed.anchor_by_first_key,
             Self::MoveSkipsWrite => &mut bugs.feed.move_skips_write,
             Self::MoveRepeatsWrite => &mut bugs.feed.move_repeats_write,
             Self::SplitDropsEntry => &mut bugs.feed.split_drops_entry,

@@ -1,18 +1,25 @@
 //! Simulates watchers that move between zones, through splits, alters, partitions and the loss of a zone.
 //!
 //! `writers` records the acknowledged writes, `watchers` reads the changes as the server's watch task does, and
-//! `verdict` compares the two.
+//! `verdict` compares the two. At the end, every key is read, for the watchers' copies and for `retries`.
 
+mod contents;
+mod retries;
+mod typed_writes;
 mod verdict;
 mod watchers;
 mod writers;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use meridian_core::api::node_requests::NodeRequest;
 use meridian_core::api::request::{
-    AlterAction, KeyspaceAlter, KeyspaceChange, KeyspaceCreate, Request,
+    AlterAction, KeyspaceAlter, KeyspaceChange, KeyspaceCreate, Query, Read, ReadLevel, ReadResult,
+    Request, Response,
 };
+use meridian_core::catalog::conflict_policy::ConflictPolicy;
 use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_core::catalog::keyspace_settings::KeyspaceSettings;
 use meridian_core::catalog::{Catalog, Keyspace, Mode, Policy, PolicyChange};
@@ -28,16 +35,19 @@ use crate::scenario::{Scenario, Topology};
 use crate::trace::TraceWriter;
 use crate::violation::{CheckerResult, Violation};
 use crate::world::{RunResult, RunStats};
+use contents::{Contents, KEYSPACE};
+use retries::Retries;
 use watchers::Watchers;
 use writers::Writers;
-
-const KEYSPACE: &str = "feed";
 
 /// The interval at which the clients act.
 const STEP_NS: u64 = 10 * MS;
 
 /// The time within which each stage of a run must finish.
 const STAGE_NS_MAX: u64 = 120 * SEC;
+
+/// The number of keys that the final check reads together.
+const READS_AT_ONCE: usize = 500;
 
 /// The most shards that splits create.
 const SHARDS_MAX: u16 = 12;
@@ -48,11 +58,12 @@ struct FeedRun {
     machines: Machines,
     writers: Writers,
     watchers: Watchers,
+    retries: Retries,
     /// The zone that may be destroyed in the last stage, and the nodes of the others.
     doomed_zone: usize,
     survivors: Vec<usize>,
-    /// Whether the survivors have compared their keys, to exchange the writes of the destroyed zone.
-    has_compared: bool,
+    /// Whether the conflict policy changes during the run.
+    changes_policy: bool,
 }
 
 /// Runs a scenario that was drawn for [`ScenarioKind::Feed`](crate::scenario::ScenarioKind). The keyspace starts in `mode`.
@@ -104,6 +115,7 @@ impl FeedRun {
             .filter(|node| topology.zone_of(*node) != doomed_zone)
             .collect();
         let checker = QuorumRecoveryChecker::new(survivors.iter().copied().collect());
+        let (bugs, changes_policy) = (scenario.injected_bugs.feed, rng.chance(0.4));
         Self {
             topology,
             rng,
@@ -112,11 +124,17 @@ impl FeedRun {
             watchers: Watchers::new(
                 streams.stream("feed.watchers", 0),
                 topology,
-                scenario.injected_bugs.feed,
+                bugs,
+                changes_policy,
+            ),
+            retries: Retries::new(
+                streams.stream("feed.retries", 0),
+                topology,
+                bugs.anchor_by_first_key,
             ),
             doomed_zone,
             survivors,
-            has_compared: false,
+            changes_policy,
         }
     }
 
@@ -149,6 +167,9 @@ impl FeedRun {
         self.writers.is_running = true;
         for _ in 0..self.rng.between(2, 5) {
             self.disturb()?;
+            if self.changes_policy && self.rng.chance(0.6) {
+                self.toggle_conflict_policy()?;
+            }
             match self.rng.index(3) {
                 0 => self.split()?,
                 1 => {
@@ -173,23 +194,111 @@ impl FeedRun {
         let lost_zone = is_destroyed.then_some(self.doomed_zone);
         let drained = self.wait_until("the watchers", |run| run.check(lost_zone).is_ok());
         self.wait(2 * SEC)?;
-        self.check(lost_zone).and(drained)
+        self.check(lost_zone).and(drained)?;
+
+        let stored = self.read_contents()?;
+        if let Some(message) = self.retries.find_violation(&stored, lost_zone) {
+            return Err(Violation::new("retry", self.machines.now(), message));
+        }
+        let drained = self.wait_until("the copies", |run| {
+            run.check_copies(lost_zone, &stored).is_ok()
+        });
+        self.wait(2 * SEC)?;
+        self.check_copies(lost_zone, &stored).and(drained)
     }
 
-    fn check(&self, lost_zone: Option<usize>) -> CheckerResult {
-        let facts = verdict::Facts {
+    fn facts(&self, lost_zone: Option<usize>) -> verdict::Facts<'_> {
+        verdict::Facts {
             now_ns: self.machines.now(),
             acknowledged: &self.writers.acknowledged,
             surviving: self.machines.checker.surviving_writes(),
             lost_zone,
             zones: self.topology.zones.into(),
-            has_compared: self.has_compared,
+        }
+    }
+
+    fn check(&self, lost_zone: Option<usize>) -> CheckerResult {
+        let mut watchers = self.watchers.all.iter().enumerate();
+        watchers.try_for_each(|(index, watcher)| self.facts(lost_zone).check(index, watcher))
+    }
+
+    fn check_copies(&self, lost_zone: Option<usize>, stored: &Contents) -> CheckerResult {
+        let mut watchers = self.watchers.all.iter().enumerate();
+        watchers.try_for_each(|(index, watcher)| {
+            self.facts(lost_zone).check_copy(index, watcher, stored)
+        })
+    }
+
+    /// Reads every key that was written, through the surviving nodes.
+    fn read_contents(&mut self) -> Result<Contents, Box<Violation>> {
+        let keys = self.writers.keys.iter().chain(self.retries.keys());
+        let mut unread: BTreeSet<Bytes> = keys.cloned().collect();
+        let (mut stored, deadline_ns) = (Contents::new(), self.machines.now() + STAGE_NS_MAX);
+        let catalog = self.catalog();
+        while let Some(keyspace) = catalog
+            .keyspace_named(KEYSPACE)
+            .filter(|_| !unread.is_empty())
+        {
+            if self.machines.now() > deadline_ns {
+                let message = format!("{} keys cannot be read", unread.len());
+                return Err(Violation::new("liveness", self.machines.now(), message));
+            }
+            let node = self.rng.pick(&self.survivors).copied().unwrap_or(0);
+            let mut sent = Vec::new();
+            for key in unread.iter().take(READS_AT_ONCE) {
+                let read = Request::from(Read {
+                    keyspace: keyspace.id,
+                    level: ReadLevel::Linearizable,
+                    query: Query::Get { key: key.clone() },
+                    session: None,
+                });
+                sent.push((
+                    self.machines.submit(node, read.with_forwarding(true))?,
+                    key.clone(),
+                ));
+            }
+
+            self.wait(SEC)?;
+            for (id, key) in sent {
+                if let Some(Ok(Response::Read(ReadResult::Key(set)))) =
+                    self.machines.responses.remove(&id)
+                {
+                    unread.remove(&key);
+                    contents::store(
+                        &mut stored,
+                        key,
+                        &catalog.conflict_policy(keyspace).read(&set),
+                    );
+                }
+            }
+        }
+        Ok(stored)
+    }
+
+    fn toggle_conflict_policy(&mut self) -> CheckerResult {
+        let policy =
+            |catalog: &Catalog| Some(catalog.conflict_policy(catalog.keyspace_named(KEYSPACE)?));
+        let conflicts = Some(
+            if policy(&self.catalog()).is_some_and(ConflictPolicy::is_lww) {
+                ConflictPolicy::Siblings
+            } else {
+                let keep_ms = self.rng.pick(&[1_000, 3_600_000]).copied().unwrap_or(0);
+                ConflictPolicy::Newest { keep_ms }
+            },
+        );
+        let change = KeyspaceChange {
+            name: KEYSPACE.to_owned(),
+            action: None,
+            settings: KeyspaceSettings {
+                conflicts,
+                ..KeyspaceSettings::default()
+            },
         };
-        self.watchers
-            .all
-            .iter()
-            .enumerate()
-            .try_for_each(|(index, watcher)| facts.check(index, watcher))
+        self.request_until(
+            "a change of the conflict policy",
+            Some(&change.into()),
+            |catalog| policy(catalog) == conflicts,
+        )
     }
 
     /// Crashes a node, stops a zone or partitions one for a few seconds.
@@ -312,11 +421,11 @@ impl FeedRun {
             .nodes_of(doomed)
             .for_each(|node| self.machines.power_off(node));
         self.machines.network.heal_all();
-        self.wait(3 * SEC)?;
+        let pause_ns = self.rng.between(0, 3_000) * MS;
+        self.wait(pause_ns)?;
 
         match self.rng.index(3) {
             0 if policy.mode == Mode::Async => {
-                self.has_compared = true;
                 let name = before.zones.get(&zone).cloned().unwrap_or_default();
                 let retire = NodeRequest::ZoneRetire { name, force: true }.into();
                 self.request_until("the retirement", Some(&retire), |catalog| {
@@ -324,7 +433,6 @@ impl FeedRun {
                 })?;
             }
             1 if policy.mode == Mode::Async => {
-                self.has_compared = true;
                 for node in self.topology.nodes_of(doomed) {
                     if let Some(machine) = self.machines.nodes.get_mut(node) {
                         machine.lose_disk(&before);
@@ -386,6 +494,8 @@ impl FeedRun {
     fn wait(&mut self, ns: u64) -> CheckerResult {
         for _ in 0..ns / STEP_NS {
             self.writers.step(&mut self.machines)?;
+            self.retries
+                .step(&mut self.machines, self.writers.is_running)?;
             self.watchers.step(&mut self.machines)?;
             self.machines.run_for(STEP_NS)?;
         }

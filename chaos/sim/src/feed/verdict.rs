@@ -1,14 +1,18 @@
-//! Compares what a watcher has received with the acknowledged writes.
+//! Compares what a watcher has received with the acknowledged writes, and its copy with the store.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use meridian_causal::Dot;
+use meridian_causal::{Dot, Incarnation};
 
+use super::contents::{self, Contents};
 use super::watchers::Watcher;
 use super::writers::AcknowledgedWrite;
 use crate::node::zone_id;
 use crate::violation::{CheckerResult, Violation};
+
+/// The counter that stands for all surviving writes of a retired zone.
+const RETIRED_COUNTER: u64 = 1 << 48;
 
 /// What has happened in a run.
 pub(super) struct Facts<'a> {
@@ -18,8 +22,6 @@ pub(super) struct Facts<'a> {
     pub(super) surviving: &'a BTreeSet<(Bytes, Dot)>,
     pub(super) lost_zone: Option<usize>,
     pub(super) zones: usize,
-    /// Whether the other zones have run anti-entropy after its loss, which can leave gaps in their histories.
-    pub(super) has_compared: bool,
 }
 
 /// The index of each event of a watcher, by key, dot and whether it is an expiry.
@@ -39,6 +41,46 @@ impl Facts<'_> {
             Violation::new(check, self.now_ns, format!("watcher {number} {reason}"))
                 .with_details(details)
         })
+    }
+
+    /// Checks that the watcher's copy has the `stored` contents, unless it reflects a write that only the lost zone has.
+    pub(super) fn check_copy(
+        &self,
+        number: usize,
+        watcher: &Watcher,
+        stored: &Contents,
+    ) -> CheckerResult {
+        let copy = watcher
+            .copy
+            .as_ref()
+            .filter(|_| !self.has_seen_lost(watcher));
+        let Some(difference) = copy.and_then(|copy| contents::difference(copy, stored)) else {
+            return Ok(());
+        };
+        let details = vec![format!("{:?}", watcher.position)];
+        Err(Violation::new(
+            "feed-contents",
+            self.now_ns,
+            format!("watcher {number} {difference}"),
+        )
+        .with_details(details))
+    }
+
+    /// Returns whether the watcher's cursor names a write that no surviving zone has applied. The surviving zones then reject
+    /// it once they know that the write is lost.
+    fn has_seen_lost(&self, watcher: &Watcher) -> bool {
+        let is_lost = |(writer, counter): (Incarnation, u64)| {
+            let survives =
+                |(_, dot): &(Bytes, Dot)| dot.incarnation == writer && dot.counter >= counter;
+            self.lost_zone.map(zone_id) == Some(writer.zone())
+                && counter < RETIRED_COUNTER
+                && !self.surviving.iter().any(survives)
+        };
+        let mut cursors = watcher
+            .position
+            .iter()
+            .flat_map(|position| position.cursors.values());
+        cursors.any(|cursor| cursor.seen().iter().any(is_lost))
     }
 
     fn is_lost(&self, key: &Bytes, dot: Dot) -> bool {
@@ -75,15 +117,11 @@ impl Facts<'_> {
     }
 
     /// Checks that the watcher has every surviving write and its expiry, unless all surviving zones report a gap. One may do
-    /// so only after anti-entropy, or to a watcher that has seen a lost write.
+    /// so only to a watcher that has seen a lost write.
     fn check_completeness(&self, watcher: &Watcher, index: &EventIndex<'_>) -> Result<(), Finding> {
-        let has_seen_lost = watcher
-            .events
-            .iter()
-            .any(|event| self.is_lost(&event.key, event.dot));
         let survivors = || (0..self.zones).filter(|zone| Some(*zone) != self.lost_zone);
         if let Some(zone) = survivors().find(|zone| watcher.gaps.contains(zone)) {
-            if !has_seen_lost && !self.has_compared {
+            if !self.has_seen_lost(watcher) {
                 return Err(("feed-gap", format!("was rejected by zone {zone}")));
             }
             if survivors().all(|zone| watcher.gaps.contains(&zone)) {

@@ -1,11 +1,13 @@
 //! Watchers of the whole keyspace. Each reads one page at a time, often stops in the middle of it, and moves to another
-//! node at random or after a failure. The first one sleeps from its start until the writes end.
+//! node at random or after a failure. The first two sleep from their start until the writes end. Those that ask for
+//! states keep a copy of the keyspace.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use meridian_causal::Dot;
-use meridian_core::api::feed::{FeedCursor, FeedPage};
+use meridian_core::api::feed::FeedCursor;
+use meridian_core::api::feed_events::{EventsPage, WatchCursor};
 use meridian_core::api::request::{Query, Read, ReadLevel, ReadResult, Request, Response};
 use meridian_core::api::watch::{
     ChangesQuery, ChangesRequest, WatchPageLimits, WatchResult, WatchSelection,
@@ -16,14 +18,16 @@ use meridian_core::ids::{GroupId, RequestId, ShardId};
 use meridian_core::reads::feed_position::FeedPosition;
 use rand::rngs::SmallRng;
 
-use super::KEYSPACE;
+use super::contents::{self, Contents, KEYSPACE};
+use super::{retries, typed_writes};
 use crate::machines::{Machines, REQUEST_TIMEOUT_NS};
 use crate::node::zone_id;
 use crate::rng::{MS, RandomDraws};
 use crate::scenario::Topology;
 use crate::violation::CheckerResult;
 
-const WATCHERS: usize = 4;
+const WATCHERS: usize = 6;
+const SLEEPING_WATCHERS: usize = 2;
 
 /// Small pages, so that a watcher is often behind.
 const PAGE_LIMITS: WatchPageLimits = WatchPageLimits {
@@ -45,7 +49,10 @@ pub(super) struct Received {
 
 #[derive(Debug, Default)]
 pub(super) struct Watcher {
+    /// The new writes and expiries of the plain keys.
     pub(super) events: Vec<Received>,
+    /// The states, if the watcher asks for them.
+    pub(super) copy: Option<Contents>,
     /// The zones that have reported a gap.
     pub(super) gaps: BTreeSet<usize>,
     pub(super) position: Option<FeedPosition>,
@@ -68,10 +75,18 @@ pub(super) struct Watchers {
 }
 
 impl Watchers {
-    pub(super) fn new(rng: SmallRng, topology: Topology, bugs: FeedBugs) -> Self {
-        let all = std::iter::repeat_with(Watcher::default)
-            .take(WATCHERS)
-            .collect();
+    /// Creates the watchers. Only those with states receive every write if the keyspace `may_hide_losers`.
+    pub(super) fn new(
+        rng: SmallRng,
+        topology: Topology,
+        bugs: FeedBugs,
+        may_hide_losers: bool,
+    ) -> Self {
+        let watcher = |index: usize| Watcher {
+            copy: (may_hide_losers || !index.is_multiple_of(2)).then(Contents::new),
+            ..Watcher::default()
+        };
+        let all = (0..WATCHERS).map(watcher).collect();
         Self {
             rng,
             topology,
@@ -89,7 +104,8 @@ impl Watchers {
         let mut all = std::mem::take(&mut self.all);
         let outcome = all.iter_mut().enumerate().try_for_each(|(index, watcher)| {
             self.receive(index, watcher, machines);
-            let is_offline = index == 0 && watcher.has_started() && !self.is_draining;
+            let is_offline =
+                index < SLEEPING_WATCHERS && watcher.has_started() && !self.is_draining;
             if is_offline || watcher.pending.is_some() || machines.now() < watcher.wake_ns {
                 return Ok(());
             }
@@ -117,12 +133,12 @@ impl Watchers {
 
         let mut is_served = false;
         if let Some(Ok(Response::Read(ReadResult::Changes(result)))) = response {
-            is_served = matches!(result, WatchResult::Page { .. } | WatchResult::Feed(_));
+            is_served = matches!(result, WatchResult::Page { .. } | WatchResult::Events(_));
             match result {
                 WatchResult::Page { through, .. } => {
-                    watcher.advance(group, FeedCursor::at(group, through));
+                    watcher.advance(group, FeedCursor::at(group, through).into());
                 }
-                WatchResult::Feed(page) => {
+                WatchResult::Events(page) => {
                     let taken = self.rng.chance(0.3).then(|| 1 + self.rng.index(4));
                     watcher.consume(group, *page, taken);
                 }
@@ -130,7 +146,7 @@ impl Watchers {
                     machines.note(format_args!("watcher {index} finds a gap in {group}"));
                     watcher.gaps.insert(self.topology.zone_of(watcher.node));
                 }
-                WatchResult::NoReplica | WatchResult::Inheritance(_) => {}
+                WatchResult::NoReplica | WatchResult::Feed(_) | WatchResult::Inheritance(_) => {}
             }
         }
         if !is_served || (watcher.has_started() && self.rng.chance(0.03)) {
@@ -157,7 +173,7 @@ impl Watchers {
             self.move_on(watcher);
             return Ok(());
         };
-        if let ChangesRequest::Feed(request) = &mut query.request {
+        if let ChangesRequest::Events(request) = &mut query.request {
             self.bugs.corrupt(query.group, &mut request.after);
         }
 
@@ -180,7 +196,7 @@ impl Watcher {
             let named = position
                 .cursors
                 .values()
-                .filter(|cursor| cursor.delivered.is_some());
+                .filter(|cursor| cursor.feed.delivered.is_some());
             named.count() == usize::from(position.shards)
         })
     }
@@ -216,29 +232,42 @@ impl Watcher {
             group,
             WatchSelection::Prefix(Bytes::new()),
             PAGE_LIMITS,
+            self.copy.is_some(),
         ) else {
             self.gaps.insert(zone);
             return None;
         };
         Some(ChangesQuery {
             group,
-            request: ChangesRequest::Feed(Box::new(request)),
+            request: ChangesRequest::Events(Box::new(request)),
         })
     }
 
     /// Records the events of a page, or only the first ones, as a consumer does that fails in the middle.
-    fn consume(&mut self, group: GroupId, page: FeedPage, taken: Option<usize>) {
+    fn consume(&mut self, group: GroupId, page: EventsPage, taken: Option<usize>) {
         let is_partial = taken.is_some_and(|taken| taken <= page.events.len());
-        for (change, cursor) in page.events.into_iter().take(taken.unwrap_or(usize::MAX)) {
+        for event in page.events.into_iter().take(taken.unwrap_or(usize::MAX)) {
             let before = self
                 .position
                 .as_ref()
                 .and_then(|position| position.cursors.get(&group.shard));
             let passed = before
-                .filter(|before| before.group == group)
-                .map_or(0, |before| before.inherited);
-            let is_inherited = cursor.inherited > passed;
-            self.advance(group, cursor);
+                .filter(|before| before.feed.group == group)
+                .map_or(0, |before| before.feed.inherited);
+            let (change, is_inherited) = (event.change, event.after.feed.inherited > passed);
+            self.advance(group, event.after);
+            if let Some((copy, state)) = self.copy.as_mut().zip(event.state) {
+                contents::store(copy, change.key.clone(), &state);
+            }
+
+            let prefixes = [typed_writes::PREFIX, retries::PREFIX];
+            if event.is_repeat
+                || prefixes
+                    .iter()
+                    .any(|one| change.key.starts_with(one.as_bytes()))
+            {
+                continue;
+            }
             self.events.push(Received {
                 key: change.key,
                 dot: change.dot,
@@ -252,11 +281,11 @@ impl Watcher {
         }
     }
 
-    fn advance(&mut self, group: GroupId, cursor: FeedCursor) {
+    fn advance(&mut self, group: GroupId, cursor: WatchCursor) {
         let before = self
             .position
             .as_mut()
             .and_then(|position| position.cursors.insert(group.shard, cursor));
-        self.moves += u64::from(before.is_some_and(|before| before.group != group));
+        self.moves += u64::from(before.is_some_and(|before| before.feed.group != group));
     }
 }

@@ -1,6 +1,7 @@
-//! The clients that write the watched keyspace. They overwrite and delete a few keys, and put others once, with a TTL.
+//! The clients that write the watched keyspace. They overwrite and delete a few keys, and put others once, with a TTL. Every
+//! other write is one of `typed_writes`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use meridian_causal::{Content, Dot, OpId};
@@ -9,7 +10,8 @@ use meridian_core::api::write::WriteIntent;
 use meridian_core::ids::RequestId;
 use rand::rngs::SmallRng;
 
-use super::KEYSPACE;
+use super::contents::KEYSPACE;
+use super::typed_writes;
 use crate::machines::Machines;
 use crate::rng::RandomDraws;
 use crate::scenario::Topology;
@@ -41,7 +43,9 @@ pub(super) struct Writers {
     sent: u64,
     pending: BTreeMap<RequestId, SentWrite>,
     pub(super) is_running: bool,
-    /// In the order of their acknowledgments.
+    /// Every key to which a write was sent.
+    pub(super) keys: BTreeSet<Bytes>,
+    /// The plain writes, in the order of their acknowledgments.
     pub(super) acknowledged: Vec<AcknowledgedWrite>,
 }
 
@@ -53,6 +57,7 @@ impl Writers {
             sent: 0,
             pending: BTreeMap::new(),
             is_running: false,
+            keys: BTreeSet::new(),
             acknowledged: Vec::new(),
         }
     }
@@ -67,6 +72,7 @@ impl Writers {
         for (id, result) in answered {
             if let (Some(write), Ok(Response::Written(receipt))) =
                 (self.pending.remove(&id), result)
+                && !write.key.starts_with(typed_writes::PREFIX.as_bytes())
             {
                 self.acknowledged.push(AcknowledgedWrite {
                     write,
@@ -76,10 +82,15 @@ impl Writers {
             }
         }
 
-        if self.is_running && self.rng.chance(0.4) {
+        if self.is_running && self.rng.chance(0.6) {
             self.send(machines)?;
         }
         Ok(())
+    }
+
+    /// Draws a TTL that ends before the final check, or long after it.
+    fn ttl_ms(&mut self) -> u64 {
+        self.rng.between(100, TTL_MS_MAX) + u64::from(self.rng.chance(0.3)) * 86_400_000
     }
 
     fn send(&mut self, machines: &mut Machines) -> CheckerResult {
@@ -99,7 +110,7 @@ impl Writers {
             format!("key/{}", self.rng.index(KEYS))
         };
         let is_delete = !has_ttl && self.rng.chance(0.2);
-        let write = Write {
+        let mut write = Write {
             keyspace,
             key: key.into(),
             content: if is_delete {
@@ -114,6 +125,13 @@ impl Writers {
             },
             expires_at_ms: has_ttl.then(|| wall_ms + self.rng.between(100, TTL_MS_MAX)),
         };
+
+        if self.rng.chance(0.5) {
+            let typed = typed_writes::draw(&mut self.rng, sent_ns, self.sent.to_string().into());
+            (write.key, write.content, write.intent) = (typed.key, typed.content, typed.intent);
+            write.expires_at_ms = typed.has_ttl.then(|| wall_ms + self.ttl_ms());
+        }
+        self.keys.insert(write.key.clone());
 
         let sent = SentWrite {
             key: write.key.clone(),

@@ -457,15 +457,7 @@ impl TxnExecution {
     fn build_validations(&self) -> VecDeque<(ShardId, Vec<TransactionComparison>)> {
         let mut by_shard: BTreeMap<ShardId, Vec<TransactionComparison>> = BTreeMap::new();
         for compare in self.compares() {
-            let shard = match &compare {
-                TransactionComparison::RangeUnchanged { shard, .. } => *shard,
-                TransactionComparison::Unchanged { key, .. }
-                | TransactionComparison::Absent { key }
-                | TransactionComparison::Exists { key }
-                | TransactionComparison::Value { key, .. }
-                | TransactionComparison::Members { key, .. }
-                | TransactionComparison::Context { key, .. } => program::shard(key, self.shards),
-            };
+            let shard = compare.shard(|key| program::shard(key, self.shards));
             by_shard.entry(shard).or_default().push(compare);
         }
         by_shard.into_iter().collect()

@@ -104,6 +104,7 @@ impl ShardLogIds {
             | TransactionComparison::Exists { .. }
             | TransactionComparison::Value { .. }
             | TransactionComparison::Members { .. }
+            | TransactionComparison::Anchor { .. }
             | TransactionComparison::Context { .. } => {}
         }
     }

@@ -109,7 +109,10 @@ impl WatchClient {
                 self.cursor = None;
                 return Ok(0);
             }
-            WatchResult::NoReplica | WatchResult::Feed(_) | WatchResult::Inheritance(_) => {
+            WatchResult::NoReplica
+            | WatchResult::Feed(_)
+            | WatchResult::Events(_)
+            | WatchResult::Inheritance(_) => {
                 return Ok(0);
             }
         };
@@ -117,7 +120,10 @@ impl WatchClient {
         match query.request {
             ChangesRequest::Position => self.cursor = Some((query.group, through)),
             ChangesRequest::NextPosition(_) => self.has_unread_changes = true,
-            ChangesRequest::Feed(_) | ChangesRequest::Oldest | ChangesRequest::Inheritance(_) => {}
+            ChangesRequest::Feed(_)
+            | ChangesRequest::Events(_)
+            | ChangesRequest::Oldest
+            | ChangesRequest::Inheritance(_) => {}
             ChangesRequest::Page { after, .. } => {
                 let events = changes
                     .into_iter()

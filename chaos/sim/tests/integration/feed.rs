@@ -33,6 +33,26 @@ fn assert_detected(bug: InjectedBug, check: &str) {
     assert_eq!(failed_check(seed.unwrap(), None), None);
 }
 
+fn assert_passes(seed: u64, mode: Mode) {
+    let options = RunOptions {
+        topology: Some(Topology::THREE_BY_ONE),
+        kind: ScenarioKind::Feed,
+        ..RunOptions::plain(seed, 60, mode)
+    };
+    let violation = run(options, TraceWriter::default()).violation;
+    assert!(violation.is_none(), "{violation:?}");
+}
+
+#[test]
+fn cursor_keeps_naming_a_successor_whose_writes_reach_the_old_group() {
+    assert_passes(1_351_078, Mode::Async);
+}
+
+#[test]
+fn successor_that_restarts_after_it_is_filled_keeps_its_history() {
+    assert_passes(1_351_018, Mode::Sync);
+}
+
 #[test]
 fn write_that_is_skipped_at_a_change_of_zone_is_detected() {
     assert_detected(InjectedBug::MoveSkipsWrite, "feed-skip");
@@ -51,6 +71,26 @@ fn write_that_is_skipped_at_a_split_is_detected() {
 #[test]
 fn write_that_is_repeated_at_a_split_is_detected() {
     assert_detected(InjectedBug::SplitRepeatsWrite, "feed-repeat");
+}
+
+#[test]
+fn stale_state_after_a_change_of_zone_is_detected() {
+    assert_detected(InjectedBug::MoveKeepsStaleState, "feed-contents");
+}
+
+#[test]
+fn stale_state_after_a_change_of_the_conflict_policy_is_detected() {
+    assert_detected(InjectedBug::PolicyKeepsStaleState, "feed-contents");
+}
+
+#[test]
+fn history_that_a_retirement_discards_is_detected() {
+    assert_detected(InjectedBug::RetirementDropsHistory, "feed-gap");
+}
+
+#[test]
+fn retry_with_other_keys_that_commits_again_is_detected() {
+    assert_detected(InjectedBug::AnchorByFirstKey, "retry");
 }
 
 /// Creates one shard with a minute of history, on nodes that otherwise keep none, and writes 1 kB each second for `seconds`.

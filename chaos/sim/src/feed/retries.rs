@@ -1,0 +1,233 @@
+//! Clients that repeat a transaction with its op id, whatever its outcome was. Each attempt writes other keys, like a body
+//! that takes the next invoice number. Some attempts overlap, and some only ask whether the op id has committed.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use meridian_causal::{Content, OpId};
+use meridian_core::api::request::{Request, Response};
+use meridian_core::api::transaction::{Transaction, TransactionAction};
+use meridian_core::api::write::WriteIntent;
+use meridian_core::config::BugSwitch;
+use meridian_core::error::{EffectStatus, Error};
+use meridian_core::ids::RequestId;
+use rand::Rng;
+use rand::rngs::SmallRng;
+
+use super::contents::{Contents, KEYSPACE};
+use crate::machines::Machines;
+use crate::rng::{MS, RandomDraws};
+use crate::scenario::Topology;
+use crate::violation::CheckerResult;
+
+pub(super) const PREFIX: &str = "invoice/";
+
+const ATTEMPTS: usize = 4;
+
+/// The attempts with one op id, which all go to one zone.
+#[derive(Debug)]
+struct Call {
+    op_id: OpId,
+    zone: usize,
+    next_ns: u64,
+    attempts: Vec<Attempt>,
+}
+
+#[derive(Debug)]
+struct Attempt {
+    /// The keys that it writes. A lookup has none.
+    keys: Vec<Bytes>,
+    /// Whether an earlier attempt had reported a commit when this one was sent.
+    follows_commit: bool,
+    report: Report,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+enum Report {
+    Unknown,
+    /// This attempt has committed. For a lookup, none has.
+    First,
+    Repeated,
+    /// This attempt has had no effect. Unless the error describes only the attempt, neither had those before it.
+    Rejected {
+        is_about_op_id: bool,
+    },
+}
+
+pub(super) struct Retries {
+    rng: SmallRng,
+    topology: Topology,
+    anchors_by_key: BugSwitch,
+    calls: Vec<Call>,
+    /// The call and the attempt of each request in flight.
+    pending: BTreeMap<RequestId, (usize, usize)>,
+}
+
+impl Retries {
+    pub(super) const fn new(rng: SmallRng, topology: Topology, anchors_by_key: BugSwitch) -> Self {
+        Self {
+            rng,
+            topology,
+            anchors_by_key,
+            calls: Vec::new(),
+            pending: BTreeMap::new(),
+        }
+    }
+
+    /// Handles the responses. While `is_running`, sends the attempts that are due.
+    pub(super) fn step(&mut self, machines: &mut Machines, is_running: bool) -> CheckerResult {
+        let answered = machines
+            .responses
+            .extract_if(.., |id, _| self.pending.contains_key(id));
+        for (id, result) in answered.collect::<Vec<_>>() {
+            let attempt = self
+                .pending
+                .remove(&id)
+                .and_then(|(call, attempt)| self.calls.get_mut(call)?.attempts.get_mut(attempt));
+            if let Some(attempt) = attempt {
+                attempt.report = Report::of(&result);
+            }
+        }
+        if !is_running {
+            return Ok(());
+        }
+
+        if self.rng.chance(0.02) {
+            self.begin(machines);
+        }
+        let is_due = |call: &Call| call.attempts.len() < ATTEMPTS && call.next_ns <= machines.now();
+        self.calls
+            .iter()
+            .rposition(is_due)
+            .map_or(Ok(()), |index| self.send(index, machines))
+    }
+
+    fn begin(&mut self, machines: &Machines) {
+        let (node, now_ns) = (self.rng.index(self.topology.nodes()), machines.now());
+        let op_id = machines.nodes.get(node).map(|machine| OpId {
+            stamp_ms: machine.clock.now(now_ns).wall_ms,
+            id: self.rng.random(),
+        });
+        self.calls.extend(op_id.map(|op_id| Call {
+            op_id,
+            zone: self.topology.zone_of(node),
+            next_ns: now_ns,
+            attempts: Vec::new(),
+        }));
+    }
+
+    fn send(&mut self, index: usize, machines: &mut Machines) -> CheckerResult {
+        let Some(call) = self.calls.get_mut(index) else {
+            return Ok(());
+        };
+        let pause_ms = self.rng.pick(&[0, 300, 6_000]).copied().unwrap_or(0);
+        call.next_ns = machines.now() + self.rng.between(0, pause_ms) * MS;
+        let nodes: Vec<usize> = self.topology.nodes_of(call.zone).collect();
+        let node = self.rng.pick(&nodes).copied().unwrap_or(0);
+        let Some((keyspace, sharding)) = machines.catalog(node).and_then(|catalog| {
+            let keyspace = catalog.keyspace_named(KEYSPACE)?.id;
+            Some((keyspace, catalog.sharding_of(keyspace)?))
+        }) else {
+            return Ok(());
+        };
+
+        let attempt = call.attempts.len();
+        let keys = (0..self.rng.index(3))
+            .map(|number| format!("{PREFIX}{index}/{attempt}/{number}").into());
+        let keys: Vec<Bytes> = keys.collect();
+        let put = |key: &Bytes| TransactionAction::Write {
+            key: key.clone(),
+            content: Content::Value("paid".into()),
+            intent: WriteIntent::Blind,
+            expires_at_ms: None,
+        };
+        let mut transaction = Transaction {
+            keyspace,
+            op_id: call.op_id,
+            compare: Vec::new(),
+            then: keys.iter().map(put).collect(),
+            otherwise: Vec::new(),
+        };
+        if !self.anchors_by_key.is_on() {
+            transaction.anchor_by_op_id(sharding);
+        }
+
+        call.attempts.push(Attempt {
+            keys,
+            follows_commit: call.attempts.iter().any(Attempt::has_reported_commit),
+            report: Report::Unknown,
+        });
+        self.pending.insert(
+            machines.submit(node, Request::from(transaction))?,
+            (index, attempt),
+        );
+        Ok(())
+    }
+
+    pub(super) fn keys(&self) -> impl Iterator<Item = &Bytes> {
+        let attempts = self.calls.iter().flat_map(|call| &call.attempts);
+        attempts.flat_map(|attempt| &attempt.keys)
+    }
+
+    /// Returns the first call outside the `lost_zone` whose reports differ from what it has stored.
+    pub(super) fn find_violation(
+        &self,
+        stored: &Contents,
+        lost_zone: Option<usize>,
+    ) -> Option<String> {
+        let mut calls = self
+            .calls
+            .iter()
+            .filter(|call| Some(call.zone) != lost_zone);
+        calls.find_map(|call| Some(format!("{}: {call:?}", call.problem(stored)?)))
+    }
+}
+
+impl Call {
+    fn problem(&self, stored: &Contents) -> Option<&'static str> {
+        let is_applied =
+            |attempt: &Attempt| attempt.keys.iter().any(|key| stored.contains_key(key));
+        let applied = self
+            .attempts
+            .iter()
+            .filter(|attempt| is_applied(attempt))
+            .count();
+        if applied > 1 {
+            return Some("an op id has taken effect twice");
+        }
+
+        let is_untrue = |attempt: &Attempt| match attempt.report {
+            Report::Unknown => false,
+            Report::First => {
+                attempt.follows_commit || !attempt.keys.iter().all(|key| stored.contains_key(key))
+            }
+            Report::Repeated => applied == 0 || is_applied(attempt),
+            Report::Rejected { is_about_op_id } => {
+                is_applied(attempt) || (is_about_op_id && attempt.follows_commit)
+            }
+        };
+        self.attempts
+            .iter()
+            .any(is_untrue)
+            .then_some("an attempt has reported another effect than the true one")
+    }
+}
+
+impl Attempt {
+    fn has_reported_commit(&self) -> bool {
+        self.report == Report::Repeated || (self.report == Report::First && !self.keys.is_empty())
+    }
+}
+
+impl Report {
+    fn of(result: &Result<Response, Error>) -> Self {
+        match result {
+            Ok(Response::Transacted(result)) if result.repeated => Self::Repeated,
+            Ok(Response::Transacted(_)) => Self::First,
+            Err(error) if error.effect() == EffectStatus::None => Self::Rejected {
+                is_about_op_id: !error.describes_only_attempt(),
+            },
+            Ok(_) | Err(_) => Self::Unknown,
+        }
+    }
+}
