@@ -14,6 +14,8 @@ macro_rules! reasons {
 }
 
 reasons! {
+    /// An earlier call with the op id of this transaction or update has taken effect. Its result is not available.
+    ALREADY_APPLIED,
     /// The response exceeds the maximum message size that the caller accepts.
     ANSWER_TOO_LARGE,
     /// A node sent a response that violates the protocol.

@@ -48,7 +48,7 @@ impl Admin {
         let nodes = routes
             .nodes
             .iter()
-            .map(|node| NodeAdmin::of(node, self.inner.timeout));
+            .map(|node| NodeAdmin::of(node, self.inner.timeout, self.inner.rate_limit_wait_max()));
         nodes.collect()
     }
 

@@ -20,6 +20,8 @@ use crate::values::error::Error;
 /// Maximum number of endpoints. It is limited because endpoints are contacted in parallel.
 const ENDPOINTS_MAX: usize = 64;
 
+const TIMEOUT_DEFAULT: Duration = Duration::from_secs(5);
+
 /// Configures and connects a [`Client`]. Create one with [`Client::builder`].
 #[derive(Clone, Debug)]
 pub struct ClientBuilder {
@@ -29,7 +31,7 @@ pub struct ClientBuilder {
     pub(crate) forward: bool,
     via_endpoint: bool,
     pub(crate) keyspace: String,
-    pub(crate) timeout: Duration,
+    pub(crate) timeout: Option<Duration>,
     pub(crate) ca: Option<PathBuf>,
     pub(crate) cert: Option<PathBuf>,
     pub(crate) login: Option<Credentials>,
@@ -54,7 +56,7 @@ impl Default for ClientBuilder {
             forward: false,
             via_endpoint: false,
             keyspace: DEFAULT_KEYSPACE.to_owned(),
-            timeout: Duration::from_secs(5),
+            timeout: None,
             ca: None,
             cert: None,
             login: None,
@@ -120,12 +122,18 @@ impl ClientBuilder {
         self
     }
 
-    /// Sets the deadline of each call, including its retries. The default is 5 seconds, and
-    /// `Duration::MAX` means no deadline.
+    /// Sets the deadline of each call, including its retries. `Duration::MAX` means no deadline.
+    ///
+    /// The default is 5 seconds, apart from the time for which a call of several requests waits for the user's rate limit.
+    /// A timeout that is set includes that time.
     #[must_use]
     pub fn timeout(mut self, timeout: Duration) -> Self {
-        self.timeout = bounded_timeout(timeout);
+        self.timeout = Some(bounded_timeout(timeout));
         self
+    }
+
+    pub(crate) fn timeout_or_default(&self) -> Duration {
+        self.timeout.unwrap_or(TIMEOUT_DEFAULT)
     }
 
     /// Enables TLS and authenticates with the client certificate at this path.
@@ -172,7 +180,12 @@ impl ClientBuilder {
     /// Use this as the liveness probe of a supervisor that restarts nodes.
     pub async fn is_alive(self) -> Result<bool, Error> {
         let links = LinkPool::new(self.build_transport()?);
-        is_first_endpoint_alive(&Endpoints::new(&self.endpoints)?, &links, self.timeout).await
+        is_first_endpoint_alive(
+            &Endpoints::new(&self.endpoints)?,
+            &links,
+            self.timeout_or_default(),
+        )
+        .await
     }
 
     /// Fetches the cluster topology from an endpoint and returns the client.
@@ -192,7 +205,8 @@ impl ClientBuilder {
             LinkPool::new(transport.with_proxies(endpoints.addresses(), self.via_endpoint)?);
 
         let selects_zone = self.zone.is_none();
-        let topology = discover_initial(&endpoints, &links, self.timeout, selects_zone).await?;
+        let topology =
+            discover_initial(&endpoints, &links, self.timeout_or_default(), selects_zone).await?;
         let mut routes = RoutingTable::new(&topology, self.zone.as_deref(), |address| {
             links.get_or_create(address)
         })?;

@@ -17,7 +17,7 @@ use crate::connection::endpoints::Endpoints;
 use crate::connection::link::OperationReply;
 use crate::connection::node_address::NodeAddress;
 use crate::connection::proxy_endpoints::Route;
-use crate::retries::rate_limit_wait::RateLimitWait;
+use crate::retries::rate_limit_wait::{RATE_LIMIT_WAIT_MAX, RateLimitWait};
 use crate::retries::retry::{RetryBudget, attempt_timeout};
 use crate::routing::link_pool::LinkPool;
 use crate::routing::own_writes::OwnWrites;
@@ -41,6 +41,8 @@ pub(crate) struct SharedClientState {
     pub(crate) stay_in_zone: bool,
     pub(crate) forward: bool,
     pub(crate) timeout: Duration,
+    /// Whether the application has set the timeout, which then includes the wait for a rate limit.
+    pub(crate) is_timeout_explicit: bool,
     pub(crate) budget: RetryBudget,
     pub(crate) caches: CacheRegistry,
     pub(crate) own_writes: OwnWrites,
@@ -61,7 +63,8 @@ impl SharedClientState {
             endpoints,
             stay_in_zone: builder.stay_in_zone,
             forward: builder.forward,
-            timeout: builder.timeout,
+            timeout: builder.timeout_or_default(),
+            is_timeout_explicit: builder.timeout.is_some(),
             budget: RetryBudget::new(),
             caches: CacheRegistry::default(),
             own_writes: OwnWrites::default(),
@@ -87,6 +90,15 @@ impl SharedClientState {
 
     fn cached_routes(&self) -> Arc<RoutingTable> {
         Arc::clone(&self.routes.read().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Returns how long a request may wait for the user's rate limit.
+    pub(crate) const fn rate_limit_wait_max(&self) -> Duration {
+        if self.is_timeout_explicit {
+            self.timeout
+        } else {
+            RATE_LIMIT_WAIT_MAX
+        }
     }
 
     pub(crate) fn next_rotation(&self) -> usize {
@@ -297,13 +309,27 @@ impl Client {
     }
 
     /// Returns a client whose requests wait for their turn under the user's rate limit, instead of failing with
-    /// `RATE_LIMITED`. The wait does not count toward the timeout.
+    /// `RATE_LIMITED`. The wait counts toward the timeout only if the builder has set one.
     ///
     /// Calls that make several requests, such as scans, batches and transactions, always wait.
     #[must_use]
     pub fn waiting_for_rate_limit(&self) -> Self {
+        let wait = match &self.rate_limit_wait {
+            Some(counted @ RateLimitWait::Counted(_)) => counted.clone(),
+            Some(_) | None if self.inner.is_timeout_explicit => RateLimitWait::Counted(None),
+            Some(_) | None => RateLimitWait::Uncounted(Arc::default()),
+        };
         Self {
-            rate_limit_wait: Some(RateLimitWait::default()),
+            rate_limit_wait: Some(wait),
+            ..self.clone()
+        }
+    }
+
+    /// Like [`Client::waiting_for_rate_limit`], but no request waits beyond `deadline`, and the wait extends no time limit.
+    #[must_use]
+    pub fn waiting_for_rate_limit_until(&self, deadline: Instant) -> Self {
+        Self {
+            rate_limit_wait: Some(RateLimitWait::Counted(Some(deadline))),
             ..self.clone()
         }
     }

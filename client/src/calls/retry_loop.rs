@@ -2,6 +2,7 @@
 //! error.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use az::SaturatingAs;
@@ -14,10 +15,9 @@ use crate::calls::client::SharedClientState;
 use crate::connection::link::OperationReply;
 use crate::reason;
 use crate::retries::failed_attempts::FailedAttempts;
-use crate::retries::rate_limit_wait::{RateLimitWait, await_turn};
+use crate::retries::rate_limit_wait::{RATE_LIMIT_WAIT_MAX, RateLimitWait, await_turn};
 use crate::retries::retry::{attempt_timeout, backoff, delay_after_rejection};
 use crate::routing::routes::{RouteNode, RoutingScope, RoutingTable};
-use crate::routing::shard_routing::{ShardRef, shard_for_compare, shard_for_transact};
 use crate::routing::sync_failover::SyncFailover;
 use crate::values::error::{Effect, Error, ErrorKind};
 use crate::values::options::millis;
@@ -104,9 +104,8 @@ impl<'a> RetryLoop<'a> {
                 Err(error) => error,
             };
             if let Some(turn) = turn
-                && Box::pin(await_turn(&error, started)).await
+                && Box::pin(self.await_turn(turn, &error, started)).await
             {
-                turn.add(self.restart());
                 continue;
             }
 
@@ -125,21 +124,39 @@ impl<'a> RetryLoop<'a> {
         }
     }
 
-    /// Gives the operation its whole timeout again, on its first choice of node. Returns the time that it had used.
-    fn restart(&mut self) -> Duration {
-        let deadline = Instant::now() + self.timeout;
-        self.attempts = 0;
-        self.tried.clear();
-        deadline - std::mem::replace(&mut self.deadline, deadline)
+    /// Waits for the user's rate limit, if that has caused `error`. Returns whether the operation starts again, on its first
+    /// choice of node.
+    async fn await_turn(&mut self, turn: &RateLimitWait, error: &Error, started: Instant) -> bool {
+        let wait_max = match turn {
+            RateLimitWait::Uncounted(_) => RATE_LIMIT_WAIT_MAX,
+            RateLimitWait::Counted(Some(until)) => self
+                .inner
+                .rate_limit_wait_max()
+                .min(until.saturating_duration_since(started)),
+            RateLimitWait::Counted(None) => self.timeout,
+        };
+        if !await_turn(error, started, wait_max).await {
+            return false;
+        }
+
+        (self.attempts, self.tried) = (0, Vec::new());
+        if !self.inner.is_timeout_explicit {
+            let deadline = Instant::now() + self.timeout;
+            let waited = deadline - std::mem::replace(&mut self.deadline, deadline);
+            if let RateLimitWait::Uncounted(total_ms) = turn {
+                total_ms.fetch_add(millis(waited), Ordering::Relaxed);
+            }
+        }
+        true
     }
 
     async fn attempt(&mut self) -> Result<OperationReply, Error> {
         let routes = self.inner.routes();
-        let shard = match target_shard(&self.operation) {
-            Some(ShardRef::Key(key)) => routes.shard(self.keyspace, key),
-            Some(ShardRef::Shard(shard)) => Some(shard),
-            None => None,
-        };
+        let shard = routes.shard_of_operation(self.keyspace, &self.operation);
+        let is_transaction = matches!(self.operation, Operation::Transact(_));
+        let anchor = shard
+            .filter(|_| is_transaction)
+            .and_then(|shard| Some((shard, routes.shard_count(self.keyspace)?)));
         self.inner.check_route(&routes, self.keyspace)?;
         let mut node = self.choose_node(&routes, shard)?;
         let may_diverge = self.may_write_in_several_zones(&routes);
@@ -158,7 +175,7 @@ impl<'a> RetryLoop<'a> {
         let sync_only: Option<Arc<str>> = failover.map(|failover| failover.keyspace.into());
 
         let send = async {
-            self.ensure_op_id(node, until).await?;
+            self.ensure_op_id(node, anchor, until).await?;
             let keyspace = sync_only.as_ref().unwrap_or(self.keyspace);
             node.link
                 .call(keyspace, self.build_message(until), until)
@@ -298,13 +315,23 @@ impl<'a> RetryLoop<'a> {
     }
 
     /// Assigns an op id to a write that has none. The id contains a timestamp, which is obtained
-    /// from `node`.
-    async fn ensure_op_id(&mut self, node: &RouteNode, until: Instant) -> Result<(), Error> {
+    /// from `node`. That of a transaction names its `anchor`, which is given with the number of shards.
+    async fn ensure_op_id(
+        &mut self,
+        node: &RouteNode,
+        anchor: Option<(u32, u32)>,
+        until: Instant,
+    ) -> Result<(), Error> {
         if let Some(op_id) = self.operation.op_id_mut()
             && op_id.is_none()
         {
             let stamp_ms = node.link.stamp_ms(until).await?;
-            *op_id = Some(OpId::fresh(stamp_ms).to_wire());
+            let fresh = OpId::fresh(stamp_ms);
+            *op_id = Some(
+                anchor
+                    .map_or(fresh, |(shard, shards)| fresh.for_shard(shard, shards))
+                    .to_wire(),
+            );
         }
         Ok(())
     }
@@ -517,22 +544,6 @@ fn reply_to_result(reply: OperationReply) -> Result<OperationReply, Error> {
 
 fn is_linearizable(level: wire::ReadLevel) -> bool {
     level.kind == i32::from(wire::read_level::Kind::Linearizable)
-}
-
-/// Returns the key or shard by which an operation is routed, or `None` for scans and reads from a
-/// snapshot (`View`), which can go to any node.
-fn target_shard(operation: &Operation) -> Option<ShardRef<'_>> {
-    if let Operation::Transact(transact) = operation {
-        shard_for_transact(transact)
-    } else if let Operation::Validate(validate) = operation {
-        shard_for_compare(&validate.compare)
-    } else {
-        let reads_view = matches!(operation, Operation::Get(get) if !get.view.is_empty());
-        operation
-            .key()
-            .filter(|_| !reads_view)
-            .map(|key| ShardRef::Key(key))
-    }
 }
 
 /// Returns whether an operation may fail over to another zone in a keyspace of any mode.

@@ -157,8 +157,10 @@ where
             }
             Err(error) => error,
         };
-        if await_turn(&error, started).await {
-            deadline = Instant::now() + inner.timeout;
+        if await_turn(&error, started, inner.rate_limit_wait_max()).await {
+            if !inner.is_timeout_explicit {
+                deadline = Instant::now() + inner.timeout;
+            }
             continue;
         }
 

@@ -41,15 +41,22 @@ impl Drop for Reservation {
 }
 
 impl Client {
-    /// Returns `op_id`, and creates one first if there is none.
-    pub(crate) async fn op_id_or_fresh(&self, op_id: Option<OpId>) -> Result<OpId, Error> {
-        match op_id {
-            Some(op_id) => Ok(op_id),
-            None => self
-                .time_ms_in(&self.inner().widest_scope())
-                .await
-                .map(OpId::fresh),
+    /// Returns `op_id`, and creates one first if there is none. A new one names the shard of `key`.
+    pub(crate) async fn op_id_or_fresh(
+        &self,
+        op_id: Option<OpId>,
+        key: &[u8],
+    ) -> Result<OpId, Error> {
+        if let Some(op_id) = op_id {
+            return Ok(op_id);
         }
+
+        let fresh = OpId::fresh(self.time_ms_in(&self.inner().widest_scope()).await?);
+        let (routes, keyspace) = (self.inner().routes(), self.keyspace_name());
+        let anchor = routes
+            .shard(keyspace, key)
+            .zip(routes.shard_count(keyspace));
+        Ok(anchor.map_or(fresh, |(shard, shards)| fresh.for_shard(shard, shards)))
     }
 
     /// Reads `key` once it is the turn of the write `op_id`. Returns `None` if the cluster offers the caller no

@@ -147,6 +147,9 @@ impl Scan {
             return Ok(None);
         }
         let mut scan = self.query.to_wire(self.token.clone());
+        if !self.session.is_empty() {
+            scan.session = self.session.as_bytes().clone();
+        }
         scan.view = self.view.clone();
         scan.large_maps = self.large_maps;
         scan.field_conflicts = self.field_conflicts;

@@ -73,25 +73,40 @@ impl Keyspace {
 
     /// Like [`Keyspace::update`], but retries the update whose [`Error::op_id`] is `op_id`, so that it takes effect once.
     ///
-    /// If it has already taken effect, `change` is still called, but its result is discarded.
+    /// If it has already taken effect, this fails with `ALREADY_APPLIED`, without calling `change`.
     pub async fn update_with_op_id<C: Into<Change>>(
         &self,
         key: impl AsRef<[u8]>,
-        mut op_id: Option<OpId>,
+        op_id: Option<OpId>,
+        change: impl FnMut(&Entry) -> C,
+    ) -> Result<Option<Written>, Error> {
+        let updated = self.update_once(copy_bytes(key), op_id, change).await;
+        updated.map_err(|error| error.for_retry_of(op_id))
+    }
+
+    async fn update_once<C: Into<Change>>(
+        &self,
+        key: bytes::Bytes,
+        given: Option<OpId>,
         mut change: impl FnMut(&Entry) -> C,
     ) -> Result<Option<Written>, Error> {
-        let key = copy_bytes(key);
+        let mut op_id = given;
         let client = self.client().waiting_for_rate_limit();
         let deadline = Instant::now() + client.timeout();
         let mut read = self.read_options().clone();
         let (mut round, mut newer, mut has_lost) = (0, None, false);
         loop {
             round += 1;
-            let (entry, turn) = match newer.take() {
-                Some(entry) => (entry, None),
-                None if has_lost => Box::pin(client.entry_in_turn(&key, &read, &mut op_id)).await?,
-                None => (client.entry(&key, &read).await?, None),
+            let found = match newer.take() {
+                Some(entry) => Ok((entry, None)),
+                None if has_lost => Box::pin(client.entry_in_turn(&key, &read, &mut op_id)).await,
+                None => client.entry(&key, &read).await.map(|entry| (entry, None)),
             };
+            // The lookup follows the read. If it finds nothing, the read has not seen the effect of the first call.
+            if let Some(given) = given {
+                Box::pin(client.check_unapplied(&key, given)).await?;
+            }
+            let (entry, turn) = found?;
             let decided = change(&entry).into();
             if matches!(decided, Change::Keep) && read.level == ReadLevel::Eventual {
                 read.level = ReadLevel::Linearizable;
@@ -128,7 +143,7 @@ impl Client {
         read: &ReadOptions,
         op_id: &mut Option<OpId>,
     ) -> Result<(Entry, Option<Reservation>), Error> {
-        let write = self.op_id_or_fresh(*op_id).await?;
+        let write = self.op_id_or_fresh(*op_id, key).await?;
         let Some((get, turn)) = self
             .reserve(key.clone(), false, write, &read.session)
             .await?
@@ -137,6 +152,31 @@ impl Client {
         };
         *op_id = Some(write);
         Ok((Entry::from_wire(key.clone(), get), Some(turn)))
+    }
+
+    /// Fails with `ALREADY_APPLIED` if the write `op_id` of `key` has taken effect.
+    ///
+    /// A shard looks an op id up before it evaluates a condition, so a write whose condition cannot hold succeeds only as
+    /// a repeat.
+    async fn check_unapplied(&self, key: &bytes::Bytes, op_id: OpId) -> Result<(), Error> {
+        let options = WriteOptions {
+            intent: Intent::IfValue(rand::random::<[u8; 32]>().to_vec().into()),
+            op_id: Some(op_id),
+            ..WriteOptions::default()
+        };
+        match self
+            .write(
+                key.clone(),
+                None,
+                &options,
+                Some(self.inner().widest_scope()),
+            )
+            .await
+        {
+            Ok(_) => Err(Error::already_applied(op_id)),
+            Err(error) if error.reason() == reason::VERSION_MISMATCH => Ok(()),
+            Err(error) => Err(error),
+        }
     }
 
     /// Reads the key of `seen` again, and returns its entry if that has changed.

@@ -63,6 +63,7 @@ pub struct NodeAdmin {
     pub addr: String,
     channel: AuthenticatedChannel,
     timeout: Duration,
+    rate_limit_wait_max: Duration,
     /// Lifetime in milliseconds of the faults injected through this handle. 0 means that they do
     /// not expire.
     fault_for_ms: u64,
@@ -95,13 +96,14 @@ macro_rules! calls {
 }
 
 impl NodeAdmin {
-    pub(crate) fn of(node: &RouteNode, timeout: Duration) -> Self {
+    pub(crate) fn of(node: &RouteNode, timeout: Duration, rate_limit_wait_max: Duration) -> Self {
         Self {
             zone: node.zone.clone(),
             node: node.name.clone(),
             addr: node.addr.clone(),
             channel: node.link.channel(),
             timeout,
+            rate_limit_wait_max,
             fault_for_ms: 0,
         }
     }
@@ -337,6 +339,7 @@ impl NodeAdmin {
             addr: addr.to_owned(),
             channel: TransportSettings::default().channel(&NodeAddress::unnamed(addr))?,
             timeout: crate::retries::retry::bounded_timeout(timeout),
+            rate_limit_wait_max: timeout,
             fault_for_ms: 0,
         })
     }
@@ -352,6 +355,7 @@ impl NodeAdmin {
             addr: address.addr.clone(),
             channel: links.get_or_create(address)?.channel(),
             timeout,
+            rate_limit_wait_max: timeout,
             fault_for_ms: 0,
         })
     }
@@ -413,7 +417,7 @@ impl NodeAdmin {
         let until = started + self.timeout;
         for attempt in 1.. {
             match call().await {
-                Err(error) if await_turn(&error, started).await => {}
+                Err(error) if await_turn(&error, started, self.rate_limit_wait_max).await => {}
                 Err(error) if may_repeat(&error, attempt) && Instant::now() < until => {
                     tokio::time::sleep(backoff(attempt, rand::random())).await;
                 }

@@ -188,6 +188,7 @@ async fn fetch_page(
             // Retry without a delay, because the node has already made the request wait.
             Err(error)
                 if error.reason() == reason::RATE_LIMITED
+                    && !error.metadata().contains_key("user")
                     && started_at.elapsed() < RATE_LIMIT_WAIT_MAX => {}
             result => return result,
         }

@@ -9,8 +9,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use meridian_proto::admin::v1::TopologyResponse;
-use meridian_proto::routing::{hash_tag, shard_of};
+use meridian_proto::kv::v1::operation::Operation;
+use meridian_proto::routing::{hash_tag, shard_of, shard_of_op_id};
 
+use super::shard_routing::{ShardRef, target_shard};
 use crate::connection::link::Link;
 use crate::connection::node_address::NodeAddress;
 use crate::reason;
@@ -204,6 +206,20 @@ impl RoutingTable {
             key
         };
         Some(shard_of(hashed, routes.shards))
+    }
+
+    /// Returns the number of shards of the keyspace, if the table has it.
+    pub(crate) fn shard_count(&self, keyspace: &str) -> Option<u32> {
+        Some(self.keyspaces.get(keyspace)?.shards)
+    }
+
+    /// Returns the shard whose leader should receive `operation`, if it has one.
+    pub(crate) fn shard_of_operation(&self, keyspace: &str, operation: &Operation) -> Option<u32> {
+        match target_shard(operation)? {
+            ShardRef::Key(key) => self.shard(keyspace, key),
+            ShardRef::Shard(shard) => Some(shard),
+            ShardRef::OpId(id) => Some(shard_of_op_id(id, self.shard_count(keyspace)?)),
+        }
     }
 
     /// Returns whether each of the keyspace's shards is one Raft group across zones, as in a `sync`

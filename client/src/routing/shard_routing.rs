@@ -5,17 +5,41 @@
 //! hop.
 
 use meridian_proto::kv::v1 as wire;
+use wire::operation::Operation;
 
-/// A shard, identified by its number or by one of its keys.
+use crate::values::tokens_and_op_ids::OpId;
+
+/// A shard, identified by its number, by one of its keys or by an op id that it decides.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ShardRef<'a> {
     Key(&'a [u8]),
     Shard(u32),
+    OpId(u128),
 }
 
-/// Returns the shard that decides whether the transaction commits (its anchor shard): that of the
-/// first written key, or else of the first comparison, or else of the first key that is read.
-pub(crate) fn shard_for_transact(transact: &wire::Transact) -> Option<ShardRef<'_>> {
+/// Returns the key or shard by which an operation is routed, or `None` for scans and reads from a
+/// snapshot (`View`), which can go to any node.
+pub(crate) fn target_shard(operation: &Operation) -> Option<ShardRef<'_>> {
+    if let Operation::Transact(transact) = operation {
+        shard_for_transact(transact)
+    } else if let Operation::Validate(validate) = operation {
+        shard_for_compare(&validate.compare)
+    } else {
+        let reads_view = matches!(operation, Operation::Get(get) if !get.view.is_empty());
+        operation
+            .key()
+            .filter(|_| !reads_view)
+            .map(|key| ShardRef::Key(key))
+    }
+}
+
+/// Returns the shard that decides whether the transaction commits (its anchor shard): that of its
+/// op id. A new op id names the shard of the first written key, or else of the first comparison, or else of the first read.
+fn shard_for_transact(transact: &wire::Transact) -> Option<ShardRef<'_>> {
+    if let Some(op_id) = transact.op_id.as_ref().and_then(OpId::from_wire) {
+        return Some(ShardRef::OpId(op_id.id));
+    }
+
     let written = transact.written_keys().next().map(|key| ShardRef::Key(key));
     written
         .or_else(|| shard_for_compare(&transact.compare))
@@ -27,7 +51,7 @@ pub(crate) fn shard_for_transact(transact: &wire::Transact) -> Option<ShardRef<'
 }
 
 /// Returns the shard of the key or range that the first of a transaction's conditions checks.
-pub(crate) fn shard_for_compare(compare: &[wire::Compare]) -> Option<ShardRef<'_>> {
+fn shard_for_compare(compare: &[wire::Compare]) -> Option<ShardRef<'_>> {
     use wire::compare::Compare;
     Some(match compare.first()?.compare.as_ref()? {
         Compare::Unchanged(unchanged) => ShardRef::Key(&unchanged.key),
@@ -49,6 +73,7 @@ mod tests {
         shard_for_transact(&wire).map(|anchor| match anchor {
             ShardRef::Key(key) => String::from_utf8(key.to_vec()).unwrap(),
             ShardRef::Shard(shard) => shard.to_string(),
+            ShardRef::OpId(id) => format!("op id {id}"),
         })
     }
 

@@ -9,6 +9,7 @@ use crate::calls::client::Client;
 use crate::reason;
 use crate::retries::retry::bounded_timeout;
 use crate::values::error::{Effect, Error};
+use crate::values::tokens_and_op_ids::OpId;
 
 const BACKOFF_FIRST: Duration = Duration::from_millis(5);
 const BACKOFF_MAX: Duration = Duration::from_millis(500);
@@ -18,7 +19,16 @@ impl Client {
     /// after a conflict.
     pub fn begin(&self, options: &TxnOptions) -> Txn {
         let deadline = Instant::now() + bounded_timeout(options.duration_max);
-        Txn::new(self.waiting_for_rate_limit(), *options, deadline)
+        Txn::new(self.waiting_within(options, deadline), *options, deadline)
+    }
+
+    /// Returns the client for a transaction that ends at `deadline`.
+    fn waiting_within(&self, options: &TxnOptions, deadline: Instant) -> Self {
+        if options.has_explicit_duration() {
+            self.waiting_for_rate_limit_until(deadline)
+        } else {
+            self.waiting_for_rate_limit()
+        }
     }
 
     /// Runs `body` in an optimistic transaction and commits it.
@@ -39,8 +49,23 @@ impl Client {
         F: FnOnce(Txn) -> Fut + Clone,
         Fut: Future<Output = Result<T, Error>>,
     {
-        let options = *options;
-        async move { run(&self.waiting_for_rate_limit(), options, body).await }
+        run(self, *options, None, body)
+    }
+
+    /// Like [`Client::txn`], but retries the transaction whose [`Error::op_id`] is `op_id`, so that it takes effect once.
+    ///
+    /// If it has already taken effect, this fails with `ALREADY_APPLIED`, normally without running `body`.
+    pub fn txn_with_op_id<F, Fut, T>(
+        &self,
+        options: &TxnOptions,
+        op_id: Option<OpId>,
+        body: F,
+    ) -> impl Future<Output = Result<Committed<T>, Error>> + use<'_, F, Fut, T>
+    where
+        F: FnOnce(Txn) -> Fut + Clone,
+        Fut: Future<Output = Result<T, Error>>,
+    {
+        run(self, *options, op_id, body)
     }
 }
 
@@ -49,6 +74,7 @@ impl Client {
 async fn run<F, Fut, T>(
     client: &Client,
     options: TxnOptions,
+    op_id: Option<OpId>,
     body: F,
 ) -> Result<Committed<T>, Error>
 where
@@ -56,11 +82,16 @@ where
     Fut: Future<Output = Result<T, Error>>,
 {
     let deadline = Instant::now() + bounded_timeout(options.duration_max);
+    let client = client.waiting_within(&options, deadline);
     let (mut attempts, mut lost) = (1, None);
     loop {
         let txn = Txn::new(client.clone(), options, deadline);
         if let Some(lost) = lost.replace(txn.clone()) {
             txn.continue_from(&lost);
+        }
+        if let Some(op_id) = op_id {
+            txn.set_op_id(op_id);
+            Box::pin(txn.check_op_id()).await?;
         }
         let conflict = match attempt(txn, body.clone()).await {
             Ok(committed) => {
@@ -99,7 +130,10 @@ where
     F: FnOnce(Txn) -> Fut,
     Fut: Future<Output = Result<T, Error>>,
 {
-    let value = body(txn.clone()).await?;
+    let value = match body(txn.clone()).await {
+        Ok(value) => value,
+        Err(error) => return Err(Box::pin(txn.explain(error)).await),
+    };
     let committed = txn.commit().await?;
     Ok(Committed {
         value,

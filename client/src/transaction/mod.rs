@@ -27,6 +27,7 @@ mod field_changes;
 mod interactive;
 mod key_range;
 mod one_shot;
+mod op_id_lookup;
 mod options;
 mod outcome;
 mod read_interval;

@@ -143,7 +143,7 @@ impl Action {
         }
     }
 
-    fn to_wire(&self) -> wire::Action {
+    pub(super) fn to_wire(&self) -> wire::Action {
         use wire::action::Action as Wire;
         let action = match self.clone() {
             Self::Get(key) => Wire::Get(wire::Get {
@@ -347,10 +347,28 @@ impl Client {
         &self,
         transact: wire::Transact,
     ) -> Result<TransactionOutcome, Error> {
+        // A new op id names a shard of the transaction only if the client knows the number of shards.
+        let is_op_id_new = transact.op_id.is_none();
+        if is_op_id_new
+            && self
+                .inner()
+                .routes()
+                .shard_count(self.keyspace_name())
+                .is_none()
+            && let Err(error) = Box::pin(self.inner().refresh()).await
+        {
+            tracing::debug!(%error, "failed to refresh the cluster topology");
+        }
+
         let operation = Operation::Transact(transact);
         let (outcome, via) = self.operate_with_node(operation).await?;
         match outcome {
-            Outcome::Transact(response) => TransactionOutcome::from_wire(response, &via),
+            Outcome::Transact(response) => {
+                if is_op_id_new && is_decided_elsewhere(&response) {
+                    self.inner().refresh_after_wrong_hint();
+                }
+                TransactionOutcome::from_wire(response, &via)
+            }
             Outcome::Get(_)
             | Outcome::Write(_)
             | Outcome::Scan(_)
@@ -358,4 +376,16 @@ impl Client {
             | Outcome::Error(_) => Err(wrong_result_type()),
         }
     }
+}
+
+/// Returns whether a transaction has written, but not in its anchor. The keyspace may then have been split.
+fn is_decided_elsewhere(response: &wire::TransactResponse) -> bool {
+    let mut receipts = response
+        .results
+        .iter()
+        .filter_map(|result| match &result.result {
+            Some(wire::action_result::Result::Write(receipt)) => Some(receipt),
+            Some(wire::action_result::Result::Get(_)) | None => None,
+        });
+    receipts.next().is_some_and(|first| first.dot.is_none())
 }

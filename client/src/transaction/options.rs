@@ -6,7 +6,7 @@ use crate::reason;
 use crate::values::error::{Error, ErrorKind};
 
 /// Maximum number of comparisons and actions that a node accepts in one transaction.
-const OPERATIONS_MAX: usize = 4096;
+pub(super) const OPERATIONS_MAX: usize = 4096;
 /// Default limit on the number of comparisons, reads and writes in one transaction. A larger
 /// transaction is usually a mistake, and is more likely to conflict.
 const OPERATIONS_DEFAULT: usize = 128;
@@ -27,7 +27,7 @@ pub struct TxnOptions {
     /// are treated as 2 MiB.
     pub bytes_max: usize,
     /// The maximum time from the start to the commit, including retries after conflicts. The
-    /// default is 10 seconds.
+    /// default is 10 seconds. Any other value includes the wait for the user's rate limit.
     pub duration_max: Duration,
     /// The maximum number of attempts when conflicts occur, including the first. The default is 16.
     pub attempts_max: u32,
@@ -45,6 +45,11 @@ impl Default for TxnOptions {
 }
 
 impl TxnOptions {
+    /// Returns whether the application has set the time limit.
+    pub(super) fn has_explicit_duration(&self) -> bool {
+        self.duration_max != DURATION_DEFAULT
+    }
+
     /// Rejects a transaction that exceeds the size limits, before it is sent.
     pub(super) fn check(&self, operations: usize, bytes: usize) -> Result<(), Error> {
         let operations_max = self.operations_max.min(OPERATIONS_MAX);

@@ -10,6 +10,8 @@
 //! original stamp again. This is harmless for a transaction that writes. A read-only transaction
 //! should use a snapshot (`View`) instead.
 
+mod commit;
+
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -23,8 +25,8 @@ use super::buffered_write::{BufferedWrite, absent_entry};
 use super::contention::Contention;
 use super::field_changes::FieldChanges;
 use super::key_range::KeyRange;
+use super::op_id_lookup::EarlierCall;
 use super::options::TxnOptions;
-use super::outcome::{Committed, TransactionOutcome};
 use super::read_set::{ReadSet, range_size_bytes, read_conflict_error};
 use super::ttl_change::TtlChange;
 use super::write_set::WriteSet;
@@ -38,7 +40,7 @@ use crate::values::error::{Error, ErrorKind};
 use crate::values::options::{ScanQuery, WriteLevel};
 use crate::values::results::{Versions, parse_scan_response};
 use crate::values::sum_bounds;
-use crate::values::tokens_and_op_ids::{OpId, SessionToken};
+use crate::values::tokens_and_op_ids::SessionToken;
 
 /// Page size of a transactional scan. It is the maximum that a node allows, because each page adds
 /// ranges that the commit must validate.
@@ -66,6 +68,7 @@ struct TxnState {
     writes: WriteSet,
     level: WriteLevel,
     contention: Contention,
+    earlier: EarlierCall,
     /// The error that every further call returns once the transaction has ended.
     end_error: Option<Error>,
 }
@@ -100,11 +103,8 @@ impl Txn {
                 "the transaction exceeded its time limit of {:?} and was not committed",
                 self.shared.options.duration_max
             );
-            return Err(Error::new(
-                ErrorKind::Unavailable,
-                reason::TXN_TOO_OLD,
-                message,
-            ));
+            let error = Error::new(ErrorKind::Unavailable, reason::TXN_TOO_OLD, message);
+            return Err(error.for_retry_of(state.earlier.op_id));
         }
         Ok(state)
     }
@@ -158,6 +158,7 @@ impl Txn {
         key: &Bytes,
         members: Vec<MemberOp>,
     ) -> Result<wire::GetResponse, Error> {
+        Box::pin(self.check_op_id()).await?;
         let reserved = Box::pin(self.get_in_turn(key)).await?;
         let mut get = if let Some(get) = reserved.filter(|_| members.is_empty()) {
             get
@@ -169,7 +170,7 @@ impl Txn {
                 ..wire::Get::default()
             };
             let (Outcome::Get(mut get), via) =
-                self.client.operate_with_node(Operation::Get(get)).await?
+                self.reviewed(self.client.operate_with_node(Operation::Get(get)).await)?
             else {
                 return Err(wrong_result_type());
             };
@@ -209,14 +210,14 @@ impl Txn {
             }
             contention.op_id
         };
-        let op_id = self.client.op_id_or_fresh(op_id).await?;
+        let op_id = self.client.op_id_or_fresh(op_id, key).await?;
         let op_id = *self.state().contention.op_id.get_or_insert(op_id);
 
         let reserved = self
             .client
             .reserve(key.clone(), true, op_id, &SessionToken::default())
-            .await?;
-        Ok(reserved.map(|(get, turn)| {
+            .await;
+        Ok(self.reviewed(reserved)?.map(|(get, turn)| {
             self.state().contention.turns.insert(key.clone(), turn);
             get
         }))
@@ -292,7 +293,7 @@ impl Txn {
                 .with_descending(true)
                 .with_limit(wanted)
                 .into_entries();
-            let keys: Vec<Entry> = futures::TryStreamExt::try_collect(keys).await?;
+            let keys: Vec<Entry> = self.reviewed(futures::TryStreamExt::try_collect(keys).await)?;
 
             let first = keys.get(wanted - 1).map(|entry| entry.key.clone());
             let tail = KeyRange {
@@ -320,7 +321,8 @@ impl Txn {
     /// Reads a range like [`Txn::scan`], but includes expiry times and map fields.
     pub async fn entries(&self, range: &KeyRange) -> Result<Vec<Entry>, Error> {
         drop(self.lock_if_active()?);
-        let (entries, ranges) = self.stamped_scan(range).await?;
+        Box::pin(self.check_op_id()).await?;
+        let (entries, ranges) = self.reviewed(self.stamped_scan(range).await)?;
         let earlier = {
             let mut state = self.lock_if_active()?;
             let bytes = ranges.iter().map(range_size_bytes).sum();
@@ -494,7 +496,8 @@ impl Txn {
             return Ok(());
         }
         let validate = Operation::Validate(wire::Validate { compare: earlier });
-        let Outcome::Validate(response) = self.client.operate(validate).await? else {
+        let Outcome::Validate(response) = self.reviewed(self.client.operate(validate).await)?
+        else {
             return Err(wrong_result_type());
         };
         if response.holds {
@@ -502,88 +505,6 @@ impl Txn {
         }
         self.state().end(read_conflict_error());
         Err(read_conflict_error())
-    }
-
-    /// Applies all buffered writes atomically. Fails with `CONFLICT`, without effect, if any data
-    /// that was read has changed.
-    ///
-    /// A transaction without writes needs no commit request, because its reads were consistent when
-    /// the last one was served.
-    ///
-    /// If the error's effect is unknown, the transaction may have been committed. [`Error::op_id`]
-    /// then identifies the commit.
-    pub async fn commit(self) -> Result<Committed<()>, Error> {
-        let keys = self.lock_if_active()?.writes.keys_with_kept_ttl();
-        for key in keys {
-            Box::pin(self.read_stored(key)).await?;
-        }
-        let unreserved = {
-            let state = self.lock_if_active()?;
-            state.contention.unreserved(&state.writes)
-        };
-        for key in unreserved {
-            Box::pin(self.get_in_turn(&key)).await?;
-        }
-
-        let needs_validation = self.lock_if_active()?.reads.has_unvalidated_reads();
-        let transact = self.finish()?;
-        if transact.then.is_empty() {
-            if needs_validation {
-                self.validate_reads(transact.compare).await?;
-            }
-            return Ok(committed(None));
-        }
-        let outcome = self.client.transact_wire(transact).await?;
-        // `repeated` means that an earlier attempt was committed. The request has no `otherwise`
-        // actions, so that attempt must have executed the `then` actions.
-        if outcome.succeeded || outcome.repeated {
-            Ok(committed(Some(outcome)))
-        } else {
-            Err(read_conflict_error())
-        }
-    }
-
-    /// Sets the number of zones that must have all writes of the transaction before its commit is
-    /// acknowledged. See [`Transaction::level`](crate::Transaction::level).
-    pub fn set_level(&self, level: WriteLevel) {
-        self.state().level = level;
-    }
-
-    /// Sets the op id of the commit, to retry a transaction whose outcome is unknown ([`Error::op_id`]). If that one has
-    /// committed, this commit succeeds without writing. It must write the same keys, because one of them locates the op id.
-    pub fn set_op_id(&self, op_id: OpId) {
-        self.state().contention.op_id = Some(op_id);
-    }
-
-    /// Makes this attempt continue `lost`, which has failed with `CONFLICT`. It then takes turns with other clients at the
-    /// keys that may have caused that. [`Client::txn`] does so by itself.
-    pub fn continue_from(&self, lost: &Self) {
-        let contention = {
-            let mut state = lost.state();
-            state.contention.end_turns(false);
-            state.contention.after_loss(&state.reads, &state.writes)
-        };
-        self.state().contention = contention;
-    }
-
-    /// Aborts the transaction and discards its buffered writes.
-    pub fn abort(self) {
-        self.state().end(ended_error());
-    }
-
-    /// Marks the transaction as ended and returns the commit request.
-    fn finish(&self) -> Result<wire::Transact, Error> {
-        let mut state = self.lock_if_active()?;
-        state.end_error = Some(ended_error());
-        let then = state.writes.actions(&state.reads);
-        state.contention.end_turns(!then.is_empty());
-        Ok(wire::Transact {
-            compare: state.reads.comparisons(),
-            then,
-            otherwise: Vec::new(),
-            op_id: state.contention.op_id.map(OpId::to_wire),
-        }
-        .with_level(state.level.to_wire()))
     }
 }
 
@@ -605,19 +526,5 @@ impl TxnState {
         let operations = self.reads.len() + self.writes.len() + extra_operations;
         let bytes = self.reads.size_bytes() + self.writes.size_bytes() + bytes;
         options.check(operations, bytes)
-    }
-}
-
-fn ended_error() -> Error {
-    Error::invalid(
-        "the transaction has ended (commit or abort was already called): start a new transaction",
-    )
-}
-
-const fn committed(outcome: Option<TransactionOutcome>) -> Committed<()> {
-    Committed {
-        value: (),
-        outcome,
-        attempts: 1,
     }
 }
