@@ -114,11 +114,14 @@ pub use values::options::{
 pub use values::results::{
     MirrorStamp, Page, Receipt, ServedBy, Sibling, Versions, Written, ZoneMirrored,
 };
+pub use values::revision::Revision;
 pub use values::session::Session;
-pub use values::tokens_and_op_ids::{Context, OpId, Revision, SessionToken, TokenError};
+pub use values::tokens_and_op_ids::{Context, OpId, SessionToken, TokenError};
 pub use values::trace::Traceparent;
 pub use watch::streams::{Changes, Follow};
-pub use watch::{Followed, Watch, WatchBatch, WatchEvent, WatchKeys, WatchQuery};
+pub use watch::{
+    ChangeBatch, Followed, KeyChange, Watch, WatchBatch, WatchEvent, WatchKeys, WatchQuery,
+};
 
 /// The protobuf messages and gRPC stubs, for callers that use the wire protocol directly.
 pub use meridian_proto as proto;

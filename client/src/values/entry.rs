@@ -155,6 +155,10 @@ impl Expiry {
     }
 }
 
+pub(crate) const fn has_all_members(collection: &wire::Collection) -> bool {
+    collection.members.len() as u64 >= collection.size
+}
+
 fn unix_time_ms() -> u64 {
     SystemTime::UNIX_EPOCH.elapsed().map_or(0, millis)
 }
@@ -172,6 +176,16 @@ impl Entry {
     pub fn into_parts(self) -> (Bytes, Vec<Bytes>) {
         let values = self.values().cloned().collect();
         (self.versions.key, values)
+    }
+
+    /// Returns whether the entry has all its contents. A map or a collection that is too large for one value has none, and
+    /// a description as its value.
+    pub fn is_complete(&self) -> bool {
+        self.map.as_ref().is_none_or(|(_, map)| map.is_complete())
+            && self
+                .collection
+                .as_ref()
+                .is_none_or(|found| has_all_members(&found.1))
     }
 
     /// Returns the expiry time of the sibling at this index, or `None` if it does not expire or

@@ -109,6 +109,8 @@ struct ClientErrorData {
     /// Whether the error is permanent: retrying at the same node cannot succeed until an operator
     /// fixes the cause.
     is_permanent: bool,
+    /// Whether the effect is unknown only because an earlier call may have had the same op id.
+    is_retry_rejected: bool,
     retry_after: Option<Duration>,
     op_id: Option<OpId>,
     metadata: BTreeMap<String, String>,
@@ -132,6 +134,7 @@ impl Error {
             effect: Effect::None,
             retryable: false,
             is_permanent: false,
+            is_retry_rejected: false,
             retry_after: None,
             op_id: None,
             metadata: BTreeMap::new(),
@@ -207,6 +210,7 @@ impl Error {
             effect,
             retryable: wire.retryable,
             is_permanent: false,
+            is_retry_rejected: false,
             retry_after,
             op_id: wire.op_id.as_ref().and_then(OpId::from_wire),
             metadata: wire.metadata.into_iter().collect(),
@@ -233,6 +237,7 @@ impl Error {
             effect: Effect::from_metadata(metadata.get("effect")),
             retryable: retry_after.is_some(),
             is_permanent: false,
+            is_retry_rejected: false,
             retry_after,
             op_id: metadata.get("op_id").and_then(|text| text.parse().ok()),
             metadata,
@@ -299,15 +304,39 @@ impl Error {
     pub(crate) fn for_possible_retry(mut self) -> Self {
         let reason = self.reason();
         if self.0.effect == Effect::None
-            && (reason == reason::UNREACHABLE
+            && ([reason::UNREACHABLE, reason::TRANSPORT, reason::TXN_TOO_OLD].contains(&reason)
                 || meridian_proto::retry::describes_only_attempt(reason))
         {
             self.0.message.push_str(
                 "; this attempt had no effect, but an earlier one with its op id may have",
             );
-            self.0.effect = Effect::Unknown;
+            (self.0.effect, self.0.is_retry_rejected) = (Effect::Unknown, true);
         }
         self
+    }
+
+    /// Returns whether this call has had no effect, although [`Error::effect`] is unknown because of its op id.
+    pub fn is_rejected_retry(&self) -> bool {
+        self.0.is_retry_rejected
+    }
+
+    /// Creates the error for a transaction or an update whose op id has taken effect before.
+    pub(crate) fn already_applied(op_id: OpId) -> Self {
+        let message =
+            "an earlier call with this op id has taken effect, so this one has changed nothing";
+        let mut error = Self::new(ErrorKind::AlreadyExists, reason::ALREADY_APPLIED, message);
+        (error.0.effect, error.0.op_id) = (Effect::Applied, Some(op_id));
+        error
+    }
+
+    /// Corrects the error of a call that the caller may have made before with `op_id`, if it has supplied one.
+    #[must_use]
+    pub fn for_retry_of(self, op_id: Option<OpId>) -> Self {
+        if op_id.is_some() {
+            self.for_possible_retry().with_op_id(op_id)
+        } else {
+            self
+        }
     }
 
     /// Records that the error ended an operation of several steps, after an earlier step had changed

@@ -6,6 +6,7 @@ pub(crate) mod error;
 pub(crate) mod lease_ref;
 pub(crate) mod options;
 pub(crate) mod results;
+pub(crate) mod revision;
 pub(crate) mod session;
 pub(crate) mod sum_bounds;
 pub(crate) mod tokens_and_op_ids;

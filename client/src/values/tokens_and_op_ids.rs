@@ -1,4 +1,4 @@
-//! The tokens that nodes issue (causal contexts, session tokens and watch revisions), op ids, and
+//! The tokens that nodes issue (causal contexts and session tokens), op ids, and
 //! their text forms.
 //!
 //! The tokens are opaque to the client. Their text form is URL-safe base64.
@@ -44,6 +44,17 @@ impl fmt::Debug for TokenError {
     }
 }
 
+pub(super) fn encode_token(token: &[u8]) -> String {
+    BASE64.encode(token)
+}
+
+pub(super) fn decode_token(text: &str) -> Result<Bytes, TokenError> {
+    match BASE64.decode(text.trim_end_matches('=')) {
+        Ok(bytes) => Ok(bytes.into()),
+        Err(_reason) => Err(TokenError::NotBase64(text.to_owned())),
+    }
+}
+
 macro_rules! token {
     ($(#[$doc:meta])* $name:ident) => {
         $(#[$doc])*
@@ -70,7 +81,7 @@ macro_rules! token {
 
         impl fmt::Display for $name {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str(&BASE64.encode(&self.0))
+                f.write_str(&encode_token(&self.0))
             }
         }
 
@@ -78,10 +89,7 @@ macro_rules! token {
             type Err = TokenError;
 
             fn from_str(text: &str) -> Result<Self, Self::Err> {
-                match BASE64.decode(text.trim_end_matches('=')) {
-                    Ok(bytes) => Ok(Self(bytes.into())),
-                    Err(_reason) => Err(TokenError::NotBase64(text.to_owned())),
-                }
+                decode_token(text).map(Self)
             }
         }
     };
@@ -102,14 +110,6 @@ token! {
     ///
     /// Use `to_string` and `parse` to convert it to and from text.
     SessionToken
-}
-
-token! {
-    /// An opaque position in the change stream of one zone. A watch in the same zone can resume
-    /// from it.
-    ///
-    /// Use `to_string` and `parse` to convert it to and from text.
-    Revision
 }
 
 impl SessionToken {
@@ -162,6 +162,14 @@ impl OpId {
         Self {
             stamp_ms,
             id: (thread_random_bits() << SEQUENCE_BITS) | u128::from(sequence),
+        }
+    }
+
+    /// Returns the op id, changed so that `shard` of `shards` decides its transaction.
+    pub(crate) fn for_shard(self, shard: u32, shards: u32) -> Self {
+        Self {
+            id: meridian_proto::routing::op_id_for_shard(self.id, shard, shards),
+            ..self
         }
     }
 

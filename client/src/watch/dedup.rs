@@ -4,15 +4,14 @@
 //! has an id (dot), which consists of a writer id (incarnation) and a sequence number. One writer's
 //! writes reach a zone in order, so a scanned entry includes all of that writer's earlier writes,
 //! and their events are skipped. If this cannot be determined, the event and all later events for
-//! the key are delivered. The last item for a key is therefore always the last write that reached
-//! the zone.
+//! the key are delivered.
 
 use std::collections::HashMap;
 use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::event::WatchEvent;
+use super::event::KeyChange;
 use crate::values::entry::Entry;
 
 /// Maximum lag assumed for a node. A write made up to this long before the watch started may still
@@ -41,14 +40,23 @@ impl WatchDedup {
 
     /// Returns whether the event is already reflected in the entry that the initial scan delivered
     /// for its key.
-    pub(super) fn is_duplicate(&mut self, event: &WatchEvent) -> bool {
+    pub(super) fn is_duplicate(&mut self, change: &KeyChange) -> bool {
+        let event = &change.event;
         let Some(dots) = self.0.get(&event.key) else {
             return false;
         };
-        // An expiry event carries the dot of the version that expired, so it must not be treated as
-        // a duplicate of that version.
-        let is_duplicate =
-            !event.expired && dots.iter().any(|dot| is_at_or_before(&event.dot, dot));
+        let is_scanned = |dot: &str| dots.iter().any(|scanned| is_at_or_before(dot, scanned));
+        // The dot of an expiry is that of its version, and the dot of a map does not cover all its fields.
+        let is_duplicate = change.state.as_ref().is_some_and(|state| {
+            state.found
+                && state.map.is_none()
+                && state.collection.is_none()
+                && state
+                    .siblings
+                    .iter()
+                    .all(|sibling| is_scanned(&sibling.dot))
+        }) && !(event.expired || change.is_repeat)
+            && is_scanned(&event.dot);
         if !is_duplicate {
             self.0.remove(&event.key);
         }
@@ -91,24 +99,31 @@ mod tests {
             ..wire::Sibling::default()
         };
         let get = wire::GetResponse {
+            found: true,
             siblings: vec![sibling],
             ..wire::GetResponse::default()
         };
         Entry::from_wire("k".into(), get)
     }
 
-    fn event(text: &str, expired: bool) -> WatchEvent {
-        WatchEvent::from(wire::WatchEvent {
+    fn event(text: &str, expired: bool) -> KeyChange {
+        let event = wire::WatchEvent {
             key: "k".into(),
             dot: Some(dot(text)),
             expired,
             ..wire::WatchEvent::default()
-        })
+        };
+        KeyChange {
+            event: event.into(),
+            state: Some(entry(text, 0)),
+            is_repeat: false,
+            is_complete: true,
+        }
     }
 
     /// Returns which of the events are skipped as duplicates after the scan has delivered an entry
     /// with the write id `a.1:5`.
-    fn duplicate_flags<const N: usize>(events: [WatchEvent; N]) -> [bool; N] {
+    fn duplicate_flags<const N: usize>(events: [KeyChange; N]) -> [bool; N] {
         let mut dedup = WatchDedup::default();
         dedup.record_entry(&entry("a.1:5", 0), Duration::ZERO);
         events.map(|event| dedup.is_duplicate(&event))

@@ -34,17 +34,18 @@ use wire::kv_client::KvClient;
 use crate::calls::client::{Client, SharedClientState};
 use crate::connection::link::{request_with_size_limit, status_to_error};
 use crate::reason;
-use crate::retries::rate_limit_wait::await_turn;
+use crate::retries::rate_limit_wait::{RATE_LIMIT_WAIT_MAX, await_turn};
 use crate::retries::retry::backoff;
 use crate::routing::routes::{RouteNode, RoutingTable};
 use crate::values::constants::MESSAGE_SIZE_BYTES_MAX;
-use crate::values::error::Error;
-use crate::values::tokens_and_op_ids::Revision;
+use crate::values::error::{Error, ErrorKind};
+use crate::values::revision::{Revision, RevisionChain};
+use crate::values::tokens_and_op_ids::SessionToken;
 use crate::watch::streams::Changes;
 use node_choice::{AVOIDANCE, Candidate, NodeChoice, depends_on_zone};
 use reconnect::{ReconnectBudget, is_permanent};
 
-pub use event::{Followed, WatchBatch, WatchEvent};
+pub use event::{ChangeBatch, Followed, KeyChange, WatchBatch, WatchEvent};
 pub use query::{WatchKeys, WatchQuery};
 pub(crate) use scan_then_watch::follow;
 
@@ -66,8 +67,12 @@ pub struct Watch {
     keys: WatchKeys,
     revision: Revision,
     stream: Option<Streaming<wire::WatchResponse>>,
-    /// Whether the open stream has delivered a message.
-    has_received: bool,
+    /// The parts of the open stream's revisions.
+    chain: RevisionChain,
+    progress: Progress,
+    wants_states: bool,
+    /// The session of the reads from which the consumer has filled its copy.
+    session: SessionToken,
     /// The offset that spreads watches over the nodes of the zone.
     rotation: usize,
     /// The node of the last attempt, and the time at which the watch last chose its zone.
@@ -77,6 +82,14 @@ pub struct Watch {
     reconnect: ReconnectBudget,
     outage_timeout: Duration,
     large_maps: bool,
+}
+
+/// The messages that a watch has received.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Progress {
+    None,
+    OnEarlierStream,
+    OnOpenStream,
 }
 
 impl Client {
@@ -103,19 +116,34 @@ impl Watch {
             keys: query.keys,
             revision: query.from,
             stream: None,
-            has_received: false,
+            chain: RevisionChain::default(),
+            progress: Progress::None,
+            wants_states: false,
+            session: SessionToken::default(),
             rotation,
             node: None,
             choice: NodeChoice::default(),
             lag: Duration::ZERO,
             reconnect: ReconnectBudget::default(),
             outage_timeout: Duration::MAX,
-            large_maps: false,
+            large_maps: true,
         }
     }
 
-    /// Sets whether a change to a map that is too large for one value is reported with a description as
-    /// its value, instead of failing the watch with `MAP_TOO_LARGE`.
+    /// Sets whether each change carries the [state](KeyChange::state) of its key, which [`Watch::next_changes`] returns.
+    ///
+    /// A consumer that stores every state ends with the contents of the keyspace. Written values do not suffice for that
+    /// if several zones write. The watch then also delivers [repeats](KeyChange::is_repeat).
+    #[must_use]
+    pub fn with_states(self, wants_states: bool) -> Self {
+        Self {
+            wants_states,
+            ..self
+        }
+    }
+
+    /// Sets whether a change to a map or a collection that is too large for one value is reported
+    /// [without its contents](KeyChange::is_complete), which is the default. Otherwise the watch fails with `MAP_TOO_LARGE`.
     #[must_use]
     pub fn with_large_maps(self, large_maps: bool) -> Self {
         Self { large_maps, ..self }
@@ -155,13 +183,24 @@ impl Watch {
     /// that the watch has started. This method is cancel safe, and can be called again after an
     /// error.
     pub async fn next_batch(&mut self) -> Result<WatchBatch, Error> {
+        self.next_changes().await.map(WatchBatch::from)
+    }
+
+    /// Like [`Watch::next_batch`], but returns the details of each change.
+    pub async fn next_changes(&mut self) -> Result<ChangeBatch, Error> {
         loop {
             match self.next_message().await {
                 Ok(message) => {
-                    self.lag = age_of(message.pending_since_ms);
-                    if let Some(batch) = self.accept_batch(message.into()) {
+                    let batch = self.accept_message(message);
+                    if let Some(batch) = batch.inspect_err(|_| self.close_stream())? {
                         return Ok(batch);
                     }
+                }
+                Err(error)
+                    if self.progress > Progress::None
+                        && error.reason() == reason::KEYSPACE_NOT_FOUND =>
+                {
+                    self.handle_failure(keyspace_deleted()).await?;
                 }
                 Err(error) => self.handle_failure(error).await?,
             }
@@ -191,23 +230,49 @@ impl Watch {
     /// Closes the stream to the node. The next call to `next_batch` opens a new one.
     pub(crate) fn close_stream(&mut self) {
         self.stream = None;
-        self.has_received = false;
+        self.chain = RevisionChain::default();
+        self.progress = self.progress.min(Progress::OnEarlierStream);
     }
 
-    /// Advances the watch's revision to that of `batch`. Returns the batch unless it has neither
-    /// events nor a new revision.
-    fn accept_batch(&mut self, batch: WatchBatch) -> Option<WatchBatch> {
-        let has_advanced = batch.revision != self.revision;
+    /// Advances the watch past `message`. Returns its batch unless it has neither events nor a new revision.
+    fn accept_message(
+        &mut self,
+        message: wire::WatchResponse,
+    ) -> Result<Option<ChangeBatch>, Error> {
+        self.lag = age_of(message.pending_since_ms);
+        let batch = ChangeBatch::from_wire(
+            message,
+            self.revision.clone(),
+            &mut self.chain,
+            self.wants_states,
+        )?;
+        if let Some(large) = batch
+            .changes
+            .iter()
+            .find(|change| !change.is_complete && !self.large_maps)
+        {
+            let message = format!(
+                "key {} is too large for one value",
+                large.event.key.escape_ascii()
+            );
+            return Err(Error::new(
+                ErrorKind::Refused,
+                reason::MAP_TOO_LARGE,
+                message,
+            ));
+        }
+
         // The first message of a stream counts as progress only if it changes the revision. Without
         // this, a watch whose streams always end after one message would keep resetting its
         // reconnect budget.
-        let had_received = std::mem::replace(&mut self.has_received, true);
-        if has_advanced || had_received {
+        let has_advanced = !batch.changes.is_empty() || batch.revision != self.revision;
+        let before = std::mem::replace(&mut self.progress, Progress::OnOpenStream);
+        if has_advanced || before == Progress::OnOpenStream {
             self.reconnect = ReconnectBudget::default();
             self.choice.record_progress();
         }
         self.revision = batch.revision.clone();
-        (has_advanced || !batch.events.is_empty()).then_some(batch)
+        Ok(has_advanced.then_some(batch))
     }
 
     async fn next_message(&mut self) -> Result<wire::WatchResponse, Error> {
@@ -300,12 +365,14 @@ impl Watch {
             keyspace: self.keyspace.to_string(),
             keys: Some(self.keys.to_wire()),
             from: self.revision.as_bytes().clone(),
+            states: self.wants_states,
+            revision_parts: true,
+            session: self.session.as_bytes().clone(),
         });
         let mut request = crate::connection::link::with_forwarding(request, self.inner.forward);
-        if self.large_maps {
-            let metadata = request.metadata_mut();
-            metadata.insert(meridian_proto::LARGE_MAPS_KEY, 1.into());
-        }
+        request
+            .metadata_mut()
+            .insert(meridian_proto::LARGE_MAPS_KEY, 1.into());
         match timeout(OPEN_TIME_MAX, client.watch(request)).await {
             Ok(Ok(response)) => Ok(response.into_inner()),
             Ok(Err(status)) => Err(status_to_error(&node.addr, &status)),
@@ -320,7 +387,7 @@ impl Watch {
     /// not be retried.
     async fn handle_failure(&mut self, error: Error) -> Result<(), Error> {
         self.close_stream();
-        if await_turn(&error, Instant::now()).await {
+        if await_turn(&error, Instant::now(), RATE_LIMIT_WAIT_MAX).await {
             return Ok(());
         }
 
@@ -384,6 +451,11 @@ impl Watch {
         (self.choice, self.reconnect) = Default::default();
         Err(last.without_effect())
     }
+}
+
+fn keyspace_deleted() -> Error {
+    let message = "cannot continue the watch: its keyspace has been deleted; read the keys again and start a new watch";
+    Error::new(ErrorKind::InvalidArgument, reason::COMPACTED, message)
 }
 
 /// Returns the time since `unix_ms`, or zero if that is 0.

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use meridian_proto::kv::v1 as wire;
 
-use crate::values::tokens_and_op_ids::Revision;
+use crate::values::revision::Revision;
 
 /// The keys that a [`Watch`](crate::Watch) observes.
 #[derive(Clone, Debug, PartialEq, Eq)]

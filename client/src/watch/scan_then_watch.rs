@@ -5,8 +5,8 @@
 //! same zone, so they include every change up to that revision. Finally the watch resumes from the
 //! revision. Every change is thus part of an entry or is delivered after it.
 //!
-//! If the zone no longer retains all changes since the revision, the consumer receives
-//! `Followed::Reset` and all entries are read again.
+//! If the zone no longer retains all changes since the revision, or the keyspace is deleted, the consumer receives
+//! `Followed::Reset` and all entries are read again. A restore can take hours, so the stream waits for the keyspace.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -25,6 +25,7 @@ use crate::retries::retry::backoff;
 use crate::routing::routes::RoutingScope;
 use crate::values::error::Error;
 use crate::values::options::ScanQuery;
+use crate::values::tokens_and_op_ids::SessionToken;
 use crate::watch::streams::Follow;
 
 /// Maximum number of consecutive times that the scan is restarted because the zone no longer
@@ -33,6 +34,9 @@ const RESETS_MAX: u32 = 8;
 
 /// The number of consecutive failures of a page after which the scan starts again, in any zone that is available.
 const SCAN_FAILURES_MAX: u32 = 12;
+
+/// The interval at which a deleted keyspace is looked for.
+const KEYSPACE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 struct ScanThenWatch {
     client: Client,
@@ -47,16 +51,22 @@ struct ScanThenWatch {
     pending: VecDeque<Followed>,
     reconnect: ReconnectBudget,
     resets: u32,
+    /// Whether the keyspace has existed, so that its absence may precede a restore.
+    has_existed: bool,
 }
 
 /// Returns a stream of the entries that match `query`, followed by their later changes. The query's
 /// read level must be linearizable.
-pub(crate) fn follow(client: Client, query: ScanQuery) -> Follow {
+pub(crate) fn follow(
+    client: Client,
+    query: ScanQuery,
+    convert: fn(Followed) -> Followed,
+) -> Follow {
     let state = ScanThenWatch::new(client, query);
-    Follow::new(stream::unfold(Some(state), |state| async move {
+    Follow::new(stream::unfold(Some(state), move |state| async move {
         let mut state = state?;
         match state.next().await {
-            Ok(item) => Some((Ok(item), Some(state))),
+            Ok(item) => Some((Ok(convert(item)), Some(state))),
             Err(error) => Some((Err(error), None)),
         }
     }))
@@ -74,6 +84,7 @@ impl ScanThenWatch {
             pending: VecDeque::new(),
             reconnect: ReconnectBudget::default(),
             resets: 0,
+            has_existed: false,
         }
     }
 
@@ -98,8 +109,17 @@ impl ScanThenWatch {
         self.started_at = Instant::now();
         let mut watch = self
             .client
-            .watch(WatchQuery::prefix(self.query.prefix.clone()));
-        let first = watch.next_batch().await?;
+            .watch(WatchQuery::prefix(self.query.prefix.clone()))
+            .with_states(true);
+        let first = match watch.next_changes().await {
+            Err(error) if self.has_existed && is_keyspace_gone(&error) => {
+                sleep(KEYSPACE_POLL_INTERVAL).await;
+                return Ok(());
+            }
+            first => first?,
+        };
+        self.has_existed = true;
+
         // Close the stream during the scan, because a node drops a watch whose events are not
         // consumed for a long time.
         watch.close_stream();
@@ -107,7 +127,9 @@ impl ScanThenWatch {
         let zone = Some(first.served_by.zone)
             .filter(|zone| !zone.is_empty())
             .unwrap_or_else(|| self.client.zone());
-        self.scan = Some(Scan::in_zone(&self.client, self.query.clone(), zone));
+        let mut query = self.query.clone();
+        query.read.session = SessionToken::begin();
+        self.scan = Some(Scan::in_zone(&self.client, query, zone).with_large_maps(true));
         Ok(())
     }
 
@@ -126,9 +148,13 @@ impl ScanThenWatch {
                 self.pending.extend(page.into_iter().map(Followed::Entry));
             }
             Ok(None) => {
+                if let Some(watch) = &mut self.watch {
+                    watch.session = scan.session().clone();
+                }
                 self.scan = None;
                 self.pending.push_back(Followed::Ready);
             }
+            Err(error) if is_keyspace_gone(&error) && self.resets < RESETS_MAX => self.reset(),
             Err(error) => {
                 self.wait_before_retry(error).await?;
                 let may_move = self.client.inner().widest_scope() == RoutingScope::AnyZone;
@@ -159,12 +185,13 @@ impl ScanThenWatch {
         let Some(watch) = &mut self.watch else {
             return Ok(());
         };
-        match watch.next_batch().await {
+        match watch.next_changes().await {
             Ok(batch) => {
                 self.resets = 0;
-                let events = batch.events.into_iter();
-                let new_events = events.filter(|event| !self.dedup.is_duplicate(event));
-                self.pending.extend(new_events.map(Followed::Change));
+                let changes = batch.changes.into_iter();
+                let new = changes.filter(|change| !self.dedup.is_duplicate(change));
+                self.pending
+                    .extend(new.map(|change| Followed::State(Box::new(change))));
             }
             // The next call resumes the watch from its revision.
             Err(error) if error.reason() == reason::WATCH_TOO_SLOW => {}
@@ -180,8 +207,20 @@ impl ScanThenWatch {
         let resets = self.resets + 1;
         *self = Self {
             resets,
+            has_existed: true,
             pending: VecDeque::from([Followed::Reset]),
             ..Self::new(self.client.clone(), self.query.clone())
         };
     }
+}
+
+/// Returns whether the keyspace that a call has named, or that has issued its tokens, no longer exists.
+fn is_keyspace_gone(error: &Error) -> bool {
+    [
+        reason::KEYSPACE_NOT_FOUND,
+        reason::COMPACTED,
+        reason::BAD_PAGE_TOKEN,
+        reason::BAD_TOKEN,
+    ]
+    .contains(&error.reason())
 }

@@ -1,7 +1,7 @@
 //! The methods of [`Keyspace`] that watch keys with default options.
 
 use super::streams::{Changes, Follow};
-use super::{WatchQuery, follow};
+use super::{Followed, WatchQuery, follow};
 use crate::keys::key_operations::copy_bytes;
 use crate::keys::keyspace::Keyspace;
 use crate::values::options::{ReadLevel, ReadOptions, ScanQuery};
@@ -20,7 +20,8 @@ impl Keyspace {
     /// Returns a stream of all current entries whose keys start with `prefix`, followed by all
     /// later changes, without a gap.
     ///
-    /// Use it to maintain a local copy or to feed a queue.
+    /// Each change has the key's resulting value, so a local copy ends with the contents of the keyspace. A key in conflict
+    /// arrives as an [`Entry`](Followed::Entry) with all its versions.
     ///
     /// ```no_run
     /// # async fn example(shop: meridian_client::Keyspace) -> Result<(), meridian_client::Error> {
@@ -41,15 +42,32 @@ impl Keyspace {
     /// # }
     /// ```
     pub fn follow(&self, prefix: impl AsRef<[u8]>) -> Follow {
+        follow(
+            self.client().clone(),
+            self.follow_query(prefix),
+            Followed::without_state,
+        )
+    }
+
+    /// Like [`Keyspace::follow`], but delivers every change as a [`Followed::State`], which has all versions of the key with
+    /// their TTLs, fields and members.
+    pub fn follow_states(&self, prefix: impl AsRef<[u8]>) -> Follow {
+        follow(
+            self.client().clone(),
+            self.follow_query(prefix),
+            std::convert::identity,
+        )
+    }
+
+    fn follow_query(&self, prefix: impl AsRef<[u8]>) -> ScanQuery {
         let read = ReadOptions {
             level: ReadLevel::Linearizable,
             ..self.read.clone()
         };
-        let query = ScanQuery {
+        ScanQuery {
             prefix: copy_bytes(prefix),
             read,
             ..ScanQuery::default()
-        };
-        follow(self.client().clone(), query)
+        }
     }
 }

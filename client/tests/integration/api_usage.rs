@@ -218,7 +218,7 @@ async fn follow_into_a_cache(shop: Keyspace, prefix: String) -> UnitResult {
                 cache.clear();
                 None
             }
-            Followed::Ready => None,
+            Followed::Ready | Followed::State(_) => None,
             _ => None,
         };
     }

@@ -164,6 +164,7 @@ async fn follow_yields_entries_then_changes_and_resets_after_compaction() {
             Followed::Change(change) => text(&change.value.unwrap()),
             Followed::Ready => "ready".to_owned(),
             Followed::Reset => "reset".to_owned(),
+            Followed::State(change) => panic!("{change:?}"),
             other => panic!("{other:?}"),
         };
         assert_eq!(next, expected);
