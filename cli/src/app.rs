@@ -22,7 +22,7 @@ type ConnectionKey = (
     Vec<String>,
     Option<String>,
     Duration,
-    [bool; 2],
+    [bool; 3],
     CertificatePaths,
     Option<Login>,
 );
@@ -43,7 +43,11 @@ impl ClientCache {
             settings.endpoints.clone(),
             settings.zone.clone(),
             settings.timeout,
-            [settings.forward, settings.via_endpoint],
+            [
+                settings.forward,
+                settings.via_endpoint,
+                settings.is_timeout_explicit,
+            ],
             settings.tls.clone(),
             settings.login.clone(),
         );
@@ -109,14 +113,20 @@ impl<'a> App<'a> {
         })
     }
 
-    /// Rejects `--op-id` if a load balancer has chosen the zone, because a second zone would apply the write again.
+    /// Connects for a write with `--op-id`, whose earlier attempt may have taken effect even if that fails.
+    ///
+    /// Rejects it if a load balancer has chosen the zone, because a second zone would apply the write again.
     pub(crate) async fn check_retry(&mut self, op_id: Option<OpId>) -> Result<(), Failure> {
-        if op_id.is_none() || self.settings.zone.is_some() {
+        if op_id.is_none() {
             return Ok(());
         }
 
-        let client = self.client().await?;
-        if client.is_via_endpoint()
+        let client = self
+            .client()
+            .await
+            .map_err(|failure| failure.for_retry_of(op_id))?;
+        if self.settings.zone.is_none()
+            && client.is_via_endpoint()
             && client
                 .admin()
                 .nodes()
@@ -277,6 +287,7 @@ mod tests {
             zone: None,
             keyspace: None,
             timeout: Duration::from_secs(1),
+            is_timeout_explicit: true,
             session: Some(session.to_owned()),
             forward: false,
             via_endpoint: false,

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use meridian_client::{Effect, Error, ErrorKind};
+use meridian_client::{Effect, Error, ErrorKind, OpId};
 use rustix::process::Signal;
 
 /// Exit code for an invalid command line.
@@ -90,10 +90,19 @@ impl Failure {
     /// Records that the command had already changed the cluster as `done` describes, so that the
     /// failure does not report no effect.
     pub(crate) fn after_change(self, done: &str) -> Self {
+        self.map_error(|error| error.after_change(done))
+    }
+
+    /// Records that an earlier command with `op_id` may have taken effect.
+    pub(crate) fn for_retry_of(self, op_id: Option<OpId>) -> Self {
+        self.map_error(|error| error.for_retry_of(op_id))
+    }
+
+    fn map_error(self, change: impl FnOnce(Error) -> Error) -> Self {
         match self {
-            Self::Client(error) => Self::Client(error.after_change(done)),
+            Self::Client(error) => Self::Client(change(error)),
             Self::WithAdvice { error, advice } => Self::WithAdvice {
-                error: error.after_change(done),
+                error: change(error),
                 advice,
             },
             Self::Usage(_) | Self::Output(_) | Self::Other(_) | Self::Reported(_) => self,
@@ -145,7 +154,16 @@ fn exit_code_for(error: &Error) -> u8 {
         // compacted.
         return OTHER;
     }
-    match (error.effect(), error.kind()) {
+
+    // A script repeats the command after exit code 6, which never gets past a permanent rejection.
+    let is_transient = error.is_retryable()
+        || matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::Exhausted);
+    let effect = if error.is_rejected_retry() && !is_transient {
+        Effect::None
+    } else {
+        error.effect()
+    };
+    match (effect, error.kind()) {
         (Effect::Applied | Effect::Unknown, _) => OUTCOME_UNKNOWN,
         (Effect::None, ErrorKind::InvalidArgument) => USAGE,
         (Effect::None, ErrorKind::ConditionNotMet) => CONFLICT,
@@ -198,6 +216,24 @@ mod tests {
             assert_eq!(code(grpc, wire::Effect::Unknown), 6);
             assert_eq!(code(grpc, wire::Effect::Applied), 6);
         }
+    }
+
+    #[test]
+    fn retry_exits_with_6_unless_its_rejection_is_permanent() {
+        let retry = |reason: &str, code| {
+            let error = Error::from(wire::Error {
+                reason: reason.to_owned(),
+                code,
+                effect: wire::Effect::None.into(),
+                ..wire::Error::default()
+            });
+            let error = error.for_retry_of(Some(OpId::fresh(1)));
+            (error.effect(), Failure::from(error).code())
+        };
+        assert_eq!(retry("PERMISSION_DENIED", 7), (Effect::Unknown, 7));
+        assert_eq!(retry("KEYSPACE_NOT_FOUND", 5), (Effect::Unknown, 1));
+        assert_eq!(retry("NO_QUORUM", 14), (Effect::Unknown, 6));
+        assert_eq!(retry("RATE_LIMITED", 8), (Effect::Unknown, 6));
     }
 
     #[test]

@@ -4,7 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use meridian_client::proto::admin::v1 as admin;
-use meridian_client::{Effect, Entry, Error, Expiry, Sibling, WatchEvent, Written, reason};
+use meridian_client::{Effect, Entry, Error, Expiry, KeyChange, Sibling, Written, reason};
 
 use crate::exit::Failure;
 use crate::json;
@@ -148,15 +148,29 @@ pub(crate) fn bytes(bytes: u64) -> String {
     }
 }
 
-/// Formats a watch event on one line that ends with its revision. A long value is truncated unless
+/// Formats a watch event on one line, without its revision. A long value is truncated unless
 /// `full_value` is set.
-pub(crate) fn event(event: &WatchEvent, full_value: bool) -> String {
+pub(crate) fn change(change: &KeyChange, full_value: bool) -> String {
+    let event = &change.event;
+    let conflict = change
+        .state
+        .as_ref()
+        .filter(|state| state.siblings.len() > 1);
+    let repeat_suffix = if change.is_repeat { "  (repeated)" } else { "" };
     let chars_max = if full_value {
         usize::MAX
     } else {
         VALUE_CHARS_MAX
     };
     let change = match &event.value {
+        _ if let Some(state) = conflict => {
+            let siblings: Vec<_> = siblings(state).map(|one| one.trim().to_owned()).collect();
+            format!(
+                "CONFLICT {} siblings: {}",
+                siblings.len(),
+                siblings.join(", ")
+            )
+        }
         Some(value) => quoted(value, chars_max),
         None if event.expired => "expired".to_owned(),
         None => "deleted".to_owned(),
@@ -166,10 +180,7 @@ pub(crate) fn event(event: &WatchEvent, full_value: bool) -> String {
         None => String::new(),
     };
     let (key, zone, dot) = (escaped(&event.key), &event.zone, &event.dot);
-    format!(
-        "{key}  {change}  {zone}  {dot}{txn_suffix}  {}",
-        event.revision
-    )
+    format!("{key}  {change}  {zone}  {dot}{txn_suffix}{repeat_suffix}")
 }
 
 /// Formats the remaining TTL of a version. Returns the empty string if the version does not expire.

@@ -43,6 +43,8 @@ pub(crate) struct ConnectionSettings {
     /// support that.
     pub(crate) keyspace: Option<String>,
     pub(crate) timeout: Duration,
+    /// Whether the user has set the timeout, which then includes the wait for a rate limit.
+    pub(crate) is_timeout_explicit: bool,
     pub(crate) session: Option<String>,
     /// Whether requests that need a keyspace's home zone are forwarded there from another zone.
     pub(crate) forward: bool,
@@ -125,14 +127,14 @@ impl ConnectionSettings {
             profile.endpoints,
             vec![DEFAULT_ENDPOINT.to_owned()],
         ];
-        let timeout = match environment("KV_TIMEOUT").or(profile.timeout) {
-            Some(text) => parse::timeout(&text).map_err(|error| {
+        let timeout = environment("KV_TIMEOUT").or(profile.timeout).map(|text| {
+            parse::timeout(&text).map_err(|error| {
                 Failure::usage(format!(
                     "invalid timeout {text:?} in KV_TIMEOUT or the profile: {error}"
                 ))
-            })?,
-            None => DEFAULT_TIMEOUT,
-        };
+            })
+        });
+        let timeout = global.timeout.or(timeout.transpose()?);
         let file = |flag: &Option<PathBuf>, name, profile| {
             let environment = || environment(name).map(PathBuf::from);
             flag.clone().or_else(environment).or(profile)
@@ -151,7 +153,8 @@ impl ConnectionSettings {
                 .clone()
                 .or_else(|| environment("KV_KEYSPACE"))
                 .or(profile.keyspace),
-            timeout: global.timeout.unwrap_or(timeout),
+            timeout: timeout.unwrap_or(DEFAULT_TIMEOUT),
+            is_timeout_explicit: timeout.is_some(),
             session: global.session.clone(),
             forward: global.forward,
             via_endpoint: global.via_endpoint,
@@ -191,9 +194,10 @@ impl ConnectionSettings {
     /// Returns a client builder with the endpoints, timeout, certificates and login of these
     /// settings.
     pub(crate) fn builder(&self) -> ClientBuilder {
-        let mut builder = Client::builder()
-            .endpoints(self.endpoints.clone())
-            .timeout(self.timeout);
+        let mut builder = Client::builder().endpoints(self.endpoints.clone());
+        if self.is_timeout_explicit {
+            builder = builder.timeout(self.timeout);
+        }
         if self.via_endpoint {
             builder = builder.via_endpoint();
         }
@@ -225,6 +229,7 @@ impl ConnectionSettings {
             zone: global.zone.clone().or_else(|| self.zone.clone()),
             keyspace: global.keyspace.clone().or_else(|| self.keyspace.clone()),
             timeout: global.timeout.unwrap_or(self.timeout),
+            is_timeout_explicit: global.timeout.is_some() || self.is_timeout_explicit,
             session: global.session.clone().or_else(|| self.session.clone()),
             forward: global.forward || self.forward,
             via_endpoint: global.via_endpoint || self.via_endpoint,

@@ -77,14 +77,20 @@ pub(crate) struct WatchArgs {
     /// Watch all keys with this prefix. An empty prefix watches the entire keyspace
     #[arg(long)]
     pub(crate) prefix: Option<OsString>,
-    /// Resume an earlier watch from the revision (stream position) that it printed. Both watches must use the same zone [default:
-    /// start now]
+    /// Resume an earlier watch from the revision (stream position) that it printed, in any zone [default: start now]
     #[arg(long, value_name = "REVISION")]
     pub(crate) from: Option<Revision>,
     /// Exit after this many changes [default: no limit]
     #[arg(long)]
     pub(crate) limit: Option<u64>,
-    /// Print a map that is too large for one value as `(map of N fields)`, instead of failing
+    /// Print the resulting state of each key, with all its siblings, instead of the written value. Use it to keep a copy of the
+    /// keys. Lines marked as repeated only correct a state
     #[arg(long)]
+    pub(crate) states: bool,
+    /// Print a revision at most this often, instead of with every change. A revision grows with the number of shards
+    #[arg(long, value_name = "DURATION", value_parser = parse::duration, default_value = "0s", hide_default_value = true)]
+    pub(crate) revision_interval: Duration,
+    /// Accepted for the scripts of earlier releases: a watch always prints a large map as `(map of N fields)`
+    #[arg(long, hide = true)]
     pub(crate) large_maps: bool,
 }

@@ -14,8 +14,8 @@ use bytes::Bytes;
 use meridian_client::collections::{CollectionType, Member};
 use meridian_client::proto::admin::v1 as admin;
 use meridian_client::{
-    Entry, Expiry, LeaseRef, ReadLevel, Receipt, ServedBy, SessionToken, Sibling, Versions,
-    WatchEvent, WriteLevel, Written, ZoneMirrored,
+    Entry, Expiry, KeyChange, LeaseRef, ReadLevel, Receipt, ServedBy, SessionToken, Sibling,
+    Versions, WriteLevel, Written, ZoneMirrored,
 };
 use serde_json::{Map, Value, json};
 
@@ -81,7 +81,8 @@ pub(crate) fn write_level(level: WriteLevel) -> String {
 }
 
 /// Returns the JSON for a watch event. A deletion has no `value` field.
-pub(crate) fn event(event: &WatchEvent) -> Value {
+pub(crate) fn change(change: &KeyChange, revision: Option<String>) -> Value {
+    let event = &change.event;
     let mut object = Map::new();
     set_bytes(&mut object, "key", &event.key);
     if let Some(value) = &event.value {
@@ -96,7 +97,15 @@ pub(crate) fn event(event: &WatchEvent) -> Value {
         let transaction = json!({ "id": format!("{id:032x}"), "parts": parts });
         object.insert("transaction".to_owned(), transaction);
     }
-    object.insert("revision".to_owned(), event.revision.to_string().into());
+    if !change.is_complete {
+        object.insert("complete".to_owned(), false.into());
+    }
+    if let Some(state) = &change.state {
+        object.insert("siblings".to_owned(), siblings(state));
+        object.insert("context".to_owned(), state.context.to_string().into());
+        object.insert("repeated".to_owned(), change.is_repeat.into());
+    }
+    object.extend(revision.map(|revision| ("revision".to_owned(), revision.into())));
     Value::Object(object)
 }
 

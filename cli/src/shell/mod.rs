@@ -375,6 +375,7 @@ mod tests {
             zone: None,
             keyspace: None,
             timeout: Duration::from_millis(500),
+            is_timeout_explicit: true,
             session: None,
             forward: false,
             via_endpoint: false,

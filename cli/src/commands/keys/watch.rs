@@ -1,10 +1,10 @@
 //! `kv watch`: prints changes to keys as they happen.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use az::SaturatingAs;
 use meridian_client::{
-    Error, ErrorKind, Revision, Watch, WatchBatch, WatchEvent, WatchKeys, WatchQuery,
+    ChangeBatch, Error, ErrorKind, KeyChange, Revision, Watch, WatchKeys, WatchQuery,
 };
 use serde_json::json;
 use tokio::time::sleep;
@@ -38,7 +38,9 @@ pub(crate) async fn run(app: &mut App<'_>, args: WatchArgs) -> CommandResult {
         }
     };
     let mut printer = WatchPrinter {
-        watch: client.watch(query).with_large_maps(args.large_maps),
+        watch: client.watch(query).with_states(args.states),
+        revision_interval: args.revision_interval,
+        revision_printed_at: None,
         remaining: args.limit.unwrap_or(u64::MAX),
         revision,
         has_started: false,
@@ -69,6 +71,8 @@ struct WatchPrinter {
     /// The position in the stream of changes from which a later watch can resume. It covers exactly
     /// the changes that have been printed.
     revision: Revision,
+    revision_interval: Duration,
+    revision_printed_at: Option<Instant>,
     has_started: bool,
     /// Whether the zone is unavailable and a note about the interruption has been printed.
     is_interrupted: bool,
@@ -103,7 +107,7 @@ impl WatchPrinter {
         Ok(CommandStatus::Success)
     }
 
-    fn print_batch(&mut self, out: &mut OutputStreams, batch: &WatchBatch) -> std::io::Result<()> {
+    fn print_batch(&mut self, out: &mut OutputStreams, batch: &ChangeBatch) -> std::io::Result<()> {
         self.is_interrupted = false;
         let mut lines = String::new();
         if !std::mem::replace(&mut self.has_started, true) && out.json {
@@ -111,16 +115,22 @@ impl WatchPrinter {
             lines = format!("{}\n", json!({"watching": true, "revision": revision}));
         }
         let limit = self.remaining.saturating_as::<usize>();
-        let (printed, rest) = batch.events.split_at(batch.events.len().min(limit));
-        for event in printed {
-            lines.push_str(&format_event(event, out));
+        let (printed, rest) = batch.changes.split_at(batch.changes.len().min(limit));
+        for change in printed {
+            let is_due = self
+                .revision_printed_at
+                .is_none_or(|at| at.elapsed() >= self.revision_interval);
+            if is_due {
+                self.revision_printed_at = Some(Instant::now());
+            }
+            lines.push_str(&format_change(change, is_due, out));
             lines.push('\n');
         }
         if !lines.is_empty() {
             out.text(&lines)?;
         }
         let last = printed.last().filter(|_| !rest.is_empty());
-        let revision = last.map_or(&batch.revision, |last| &last.revision);
+        let revision = last.map_or(&batch.revision, |last| &last.event.revision);
         self.revision.clone_from(revision);
         self.remaining -= u64::try_from(printed.len()).unwrap_or(self.remaining);
         Ok(())
@@ -128,11 +138,11 @@ impl WatchPrinter {
 }
 
 /// Waits for the next batch of changes. After a failure, first waits for `RETRY_DELAY`.
-async fn next_batch(watch: &mut Watch, after_failure: bool) -> Result<WatchBatch, Error> {
+async fn next_batch(watch: &mut Watch, after_failure: bool) -> Result<ChangeBatch, Error> {
     if after_failure {
         sleep(RETRY_DELAY).await;
     }
-    watch.next_batch().await
+    watch.next_changes().await
 }
 
 fn build_query(args: &WatchArgs) -> Result<WatchQuery, Failure> {
@@ -151,10 +161,14 @@ fn build_query(args: &WatchArgs) -> Result<WatchQuery, Failure> {
     })
 }
 
-fn format_event(event: &WatchEvent, out: &OutputStreams) -> String {
+fn format_change(change: &KeyChange, with_revision: bool, out: &OutputStreams) -> String {
+    let revision = with_revision.then(|| change.event.revision.to_string());
     if out.json {
-        json::event(event).to_string()
+        json::change(change, revision).to_string()
     } else {
-        human_format::event(event, !out.is_terminal)
+        let line = human_format::change(change, !out.is_terminal);
+        revision
+            .into_iter()
+            .fold(line, |line, revision| format!("{line}  {revision}"))
     }
 }

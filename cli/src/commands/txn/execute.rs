@@ -2,7 +2,10 @@
 //! `--read-only`, against a view of the keyspace.
 
 use bytes::Bytes;
-use meridian_client::{Client, Entry, Error, Fields, KeyRange, Scan, ScanQuery, Txn, View};
+use meridian_client::{
+    ActionOutcome, Client, Entry, Error, Fields, KeyRange, Scan, ScanQuery, TransactionOutcome,
+    Txn, View,
+};
 
 use super::output;
 use super::script::{ScriptEnd, ScriptStep, TransactionScript, parse};
@@ -47,17 +50,68 @@ async fn run_and_commit(
 ) -> CommandResult {
     let body = |txn: Txn| async move {
         txn.set_level(args.write_level.unwrap_or_default());
+        txn.return_first_reads();
         if let Some(op_id) = args.op_id {
             txn.set_op_id(op_id);
         }
         execute_steps(&txn, steps).await
     };
     let committed = Box::pin(client.txn(&args.options(), body)).await?;
-    for result in &committed.value {
-        output::print_step(app.out, result)?;
+    match &committed.outcome {
+        Some(first) if first.repeated && args.op_id.is_some() => {
+            print_first_reads(app, steps, first)?;
+        }
+        Some(_) | None => {
+            for result in &committed.value {
+                output::print_step(app.out, result)?;
+            }
+        }
     }
     output::print_committed(app.out, &committed)?;
     Ok(CommandStatus::Success)
+}
+
+/// Prints what the attempt that has committed read, as far as it was stored. That excludes scans, and keys that the script
+/// had written before.
+fn print_first_reads(
+    app: &mut App<'_>,
+    steps: &[ScriptStep],
+    first: &TransactionOutcome,
+) -> std::io::Result<()> {
+    let stored = |key: &Bytes| {
+        first.results.iter().find_map(|result| match result {
+            ActionOutcome::Got(versions) if versions.key == key => Some(versions.clone()),
+            ActionOutcome::Got(_) | ActionOutcome::Written { .. } => None,
+        })
+    };
+
+    let (mut written, mut missing) = (Vec::new(), 0);
+    for step in steps {
+        match step {
+            ScriptStep::Get(key)
+                if !written.contains(&key)
+                    && let Some(versions) = stored(key) =>
+            {
+                output::print_step(app.out, &StepResult::Key(Box::new(versions.into())))?;
+            }
+            ScriptStep::Get(_) | ScriptStep::Scan(_) | ScriptStep::Last(..) => missing += 1,
+            ScriptStep::Put(key, _)
+            | ScriptStep::Delete(key)
+            | ScriptStep::Add { key, .. }
+            | ScriptStep::Members(key, _) => {
+                written.push(key);
+            }
+        }
+    }
+
+    let missing = match missing {
+        0 => String::new(),
+        count => format!(". The results of {count} of its reads are not available"),
+    };
+    app.out.hint(&format!(
+        "an earlier attempt with this op id already committed the transaction{missing}"
+    ));
+    Ok(())
 }
 
 async fn run_and_abort(

@@ -53,6 +53,7 @@ pub(super) fn print_committed<T>(
         let mut object = outcome_json(outcome);
         set_field(&mut object, "committed", true.into());
         set_field(&mut object, "attempts", attempts.into());
+        set_field(&mut object, "repeated", outcome.repeated.into());
         return out.object(&object);
     }
     let attempt_note = match attempts {
