@@ -13,6 +13,7 @@ from . import _native
 from .cache import Cache, CacheStats
 from .client import Client, Keyspace, Session, connect
 from .errors import (
+    AlreadyApplied,
     AlreadyExists,
     BadValue,
     Compacted,
@@ -37,12 +38,12 @@ from .errors import (
     VersionMismatch,
     ViewLost,
 )
-from .feeds import Follow, Scan, Watch
+from .feeds import Follow, Scan, StateWatch, Watch
 from .keyspaces import KeyspaceInfo
 from .levels import Level, ReadLevel, WriteLevel, bounded, zones
 from .locks import Lock
 from .parts import Part, Parts, Row
-from .results import Change, Entry, Key, Ready, Reset, Shown, Sibling, Written
+from .results import Change, Entry, Key, Ready, Reset, Shown, Sibling, StateChange, Written
 from .tracing import trace
 from .transactions import Transaction, View
 from .updates import Put
@@ -50,6 +51,7 @@ from .updates import Put
 __version__ = _native.VERSION
 
 __all__ = [
+    "AlreadyApplied",
     "AlreadyExists",
     "BadValue",
     "Cache",
@@ -91,6 +93,8 @@ __all__ = [
     "Session",
     "Shown",
     "Sibling",
+    "StateChange",
+    "StateWatch",
     "Transaction",
     "TransactionConflict",
     "Unavailable",

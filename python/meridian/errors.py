@@ -66,7 +66,10 @@ class InvalidArgument(MeridianError, ValueError):
 
 
 class Compacted(InvalidArgument):
-    """Changes after a watch's revision are not kept any more: read the keys, and watch from now on."""
+    """A watch cannot continue from its revision. Read the keys again, and start a new watch.
+
+    The history no longer has the changes, or the keyspace was deleted or restored.
+    """
 
 
 class NotFound(MeridianError, LookupError):
@@ -75,6 +78,13 @@ class NotFound(MeridianError, LookupError):
 
 class AlreadyExists(MeridianError):
     """There is such a keyspace already."""
+
+
+class AlreadyApplied(MeridianError):
+    """An earlier `transact` or `update` with this op id has taken effect, so this call has changed nothing.
+
+    The result of the earlier call is not available. Read the keys to find out what it has done.
+    """
 
 
 class ConditionNotMet(MeridianError):
@@ -177,6 +187,7 @@ def check_all_written(failed: List[Tuple[bytes, MeridianError]], count: int) -> 
 
 
 _BY_REASON = {
+    "ALREADY_APPLIED": AlreadyApplied,
     "COMPACTED": Compacted,
     "VERSION_MISMATCH": VersionMismatch,
     "OUT_OF_BOUNDS": OutOfBounds,

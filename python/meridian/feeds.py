@@ -1,4 +1,4 @@
-"""What comes piece by piece: scans, watches, and one after the other."""
+"""The iterators of scans, watches and `follow`."""
 
 from __future__ import annotations
 
@@ -8,10 +8,13 @@ from types import TracebackType
 from typing import Any, Generic, Iterator, Optional, Type, TypeVar
 
 from . import _native
+from .arguments import Time, millis
 from .errors import Unavailable
-from .results import Change, Entry, Shown, change_of, entry_of, shown_of
+from .results import Change, Entry, Shown, StateChange, change_of, entry_of, shown_of, state_change_of
 
 T = TypeVar("T")
+C = TypeVar("C", bound=Change)
+W = TypeVar("W", bound="Changes[Any]")
 
 log = logging.getLogger("meridian")
 PAUSE_S = 1.0
@@ -36,7 +39,7 @@ class Feed(Iterator[T], Generic[T]):
         raise NotImplementedError
 
     def _more(self) -> bool:
-        return self._feed.more().wait()
+        return self._feed.more(None).wait()
 
 
 class Scan(Feed[Entry]):
@@ -60,9 +63,9 @@ class Endless(Feed[T]):
 
 
 class Follow(Endless[Shown]):
-    """All entries, then `Ready`, then changes as they come, without end.
+    """Yields the existing entries, then `Ready`, and then a `StateChange` for every change.
 
-    `Reset` says that changes were missed, because the zone keeps only so many: forget what was shown, it comes anew.
+    After `Reset`, discard the earlier items: all entries are delivered again.
     """
 
     def _made(self, facts: Any) -> Shown:
@@ -72,60 +75,71 @@ class Follow(Endless[Shown]):
         return self
 
 
-class Watch(Endless[Change]):
-    """Changes as they come, without end. While the zone does not answer it waits.
+class Changes(Endless[C]):
+    """Yields changes until it is closed, and waits out outages.
 
-    In a `with` block it has begun: what is written from then on is shown.
+    Within a `with` block, it has started: every later write is delivered.
     """
-
-    _revision: Optional[str] = None
 
     @property
     def revision(self) -> Optional[str]:
-        """Where to go on after the last change that was returned: `watch(after=…)`.
+        """The position after the changes returned so far, for `after=`. `None` before the watch has started.
 
-        `None` before the watch has begun.
+        While the watch waits, it also advances past the changes of other keys.
         """
-        return self._revision or self._feed.revision
+        revision = self._feed.revision
+        return None if revision is None else str(revision)
 
     @property
     def lag(self) -> float:
         """The age in seconds of the oldest pending change, when the watch received its last batch."""
         return self._feed.lag
 
-    def next_batch(self, limit: int = 100) -> list[Change]:
+    def next_batch(self, limit: int = 100, *, timeout: Optional[Time] = None) -> list[C]:
         """Waits for a change, and returns it with those that have already arrived, up to `limit`.
 
-        Returns an empty list once the watch is closed.
+        Returns an empty list after `timeout`, and once the watch is closed.
         """
         if limit < 1:
             raise ValueError(f"limit must be at least 1, not {limit}")
-        try:
-            changes = [next(self)]
-        except StopIteration:
-            return []
+        deadline = None if timeout is None else time.monotonic() + millis(timeout, "a timeout") / 1000
+        while (facts := self._feed.take()) is None:
+            if not self._more(deadline):
+                return []
 
+        changes = [self._made(facts)]
         while len(changes) < limit and self._feed.has_change:
             changes.append(self._made(self._feed.take()))
         return changes
 
-    def _made(self, facts: Any) -> Change:
-        change = change_of(facts)
-        self._revision = change.revision
-        return change
-
-    def _more(self) -> bool:
-        waits = False
-        while True:
+    def _more(self, deadline: Optional[float] = None) -> bool:
+        has_warned = False
+        while deadline is None or time.monotonic() < deadline:
+            left_ms = None if deadline is None else max(0, round((deadline - time.monotonic()) * 1000))
             try:
-                return super()._more()
+                return self._feed.more(left_ms).wait()
             except Unavailable as error:
-                if not waits:
+                if not has_warned:
                     log.warning("a watch waits for its zone: %s", error)
-                waits = True
+                has_warned = True
                 time.sleep(PAUSE_S)
+        return False
 
-    def __enter__(self) -> Watch:
-        while self._feed.revision is None and self._more():
+    def __enter__(self: W) -> W:
+        while self.revision is None and self._more():
             pass
         return self
+
+
+class Watch(Changes[Change]):
+    """Yields each write once, with the value that it has written."""
+
+    def _made(self, facts: Any) -> Change:
+        return change_of(facts)
+
+
+class StateWatch(Changes[StateChange]):
+    """Yields the resulting state of a key after each change. A copy of them ends with the keyspace's contents."""
+
+    def _made(self, facts: Any) -> StateChange:
+        return state_change_of(facts)

@@ -125,7 +125,7 @@ class Settings(NamedTuple):
     endpoints: List[str]
     zone: Optional[str]
     keyspace: str
-    timeout_ms: int
+    timeout_ms: Optional[int]
     stay_in_zone: bool
     forward: bool
     cert: Optional[str]
@@ -170,7 +170,7 @@ def settings(
     *,
     zone: Optional[str],
     keyspace: str,
-    timeout: Time,
+    timeout: Optional[Time],
     stay_in_zone: bool,
     forward: bool,
     via_endpoint: bool,
@@ -183,7 +183,7 @@ def settings(
         endpoints=_endpoints(endpoints),
         zone=None if zone is None else name(zone, "the name of a zone"),
         keyspace=name(keyspace),
-        timeout_ms=millis(timeout, "a timeout"),
+        timeout_ms=None if timeout is None else millis(timeout, "a timeout"),
         stay_in_zone=bool(stay_in_zone),
         forward=bool(forward),
         via_endpoint=bool(via_endpoint),

@@ -61,6 +61,11 @@ class Entry:
     """What was acknowledged longer ago is here; `None`: it is not known how long."""
     zones: Tuple[str, ...]
     """For a read of several zones: those that have answered."""
+    complete: bool = True
+    """False for a map or collection that is too large for one value, which is then a description.
+
+    Read its contents with `scan_fields` or `scan_members`.
+    """
 
     @property
     def value(self) -> Optional[bytes]:
@@ -125,25 +130,45 @@ class Written:
     """What was replaced, and the new version: for a write that replaces just that."""
 
 
+_ABSENT = Entry(Key(), (), "", "", None, ())
+
+
+class _TextOnDemand:
+    """A dataclass field whose value is converted to text when it is read."""
+
+    def __set_name__(self, owner: type, name: str) -> None:
+        self._name = name
+
+    def __get__(self, instance: object, owner: type) -> str:
+        if instance is None:
+            raise AttributeError(self._name)  # The field has no default.
+        return str(vars(instance)[self._name])
+
+    def __set__(self, instance: object, value: object) -> None:
+        vars(instance)[self._name] = value
+
+
 @dataclass(frozen=True)
 class Change:
-    """One change that a watch has shown."""
+    """A write or an expiry that a watch has delivered."""
 
     key: Key
     value: Optional[bytes]
-    """`None`: the key was deleted, or has expired."""
+    """The written value, or `None` for a delete or an expiry."""
     expired: bool
-    """Nobody deleted it: its time was over."""
+    """Whether the key has expired, as opposed to being deleted."""
     dot: str
-    """Which write it is."""
+    """The unique id of the write."""
     zone: str
-    """The zone that wrote it."""
+    """The zone that accepted the write."""
     written_at: datetime
-    """When, by that zone's clock."""
+    """The time of the write, by that zone's clock."""
     transaction: Optional[str]
-    """The transaction that it was part of."""
-    revision: str
-    """Where to go on after this change: `watch(after=change.revision)`."""
+    """The id of the transaction that made the write, if any."""
+    revision: _TextOnDemand = _TextOnDemand()  # noqa: RUF009 - a descriptor, and not a default
+    """The position after this change, as text: `watch(after=change.revision)`."""
+    complete: bool = True
+    """False for a map or collection that is too large for one value, which is then a description."""
 
     @property
     def text(self) -> Optional[str]:
@@ -152,17 +177,27 @@ class Change:
 
 
 @dataclass(frozen=True)
+class StateChange(Change):
+    """A change with the resulting state of its key. `value` is the key's newest value, or `None` if it has none."""
+
+    entry: Entry = _ABSENT
+    """The result of reading the key after this change or a later one, with all siblings."""
+    repeated: bool = False
+    """Whether the change only corrects the state, and reports no new write or expiry."""
+
+
+@dataclass(frozen=True)
 class Ready:
-    """All entries were shown: from here on changes are."""
+    """Marks the end of the existing entries. The following items are changes."""
 
 
 @dataclass(frozen=True)
 class Reset:
-    """Changes were missed: what was shown is to be forgotten. All entries come anew."""
+    """Changes were missed, or the keyspace was restored. Discard the copy: all entries are delivered again."""
 
 
-Shown = Union[Entry, Ready, Change, Reset]
-"""What `follow` shows."""
+Shown = Union[Entry, Ready, StateChange, Reset]
+"""The items that `follow` yields."""
 
 
 def entry_of(facts: Dict[str, Any]) -> Entry:
@@ -188,17 +223,28 @@ def written_of(facts: Dict[str, Any]) -> Written:
 
 
 def change_of(facts: Dict[str, Any]) -> Change:
-    """A change, as the native module tells it."""
+    """Converts a change from the native module."""
+    del facts["entry"], facts["repeated"]
+    return Change(**_change_fields(facts))
+
+
+def state_change_of(facts: Dict[str, Any]) -> StateChange:
+    """Converts a change with a state from the native module."""
+    facts["entry"] = entry_of(facts["entry"])
+    return StateChange(**_change_fields(facts))
+
+
+def _change_fields(facts: Dict[str, Any]) -> Dict[str, Any]:
     facts["key"] = Key(facts["key"])
     facts["written_at"] = _time(facts.pop("written_at_ms"))
-    return Change(**facts)
+    return facts
 
 
 def shown_of(facts: Union[str, Dict[str, Any]]) -> Shown:
     """What `follow` shows, as the native module tells it."""
     if isinstance(facts, str):
         return Ready() if facts == "ready" else Reset()
-    return entry_of(facts) if "siblings" in facts else change_of(facts)
+    return entry_of(facts) if "siblings" in facts else state_change_of(facts)
 
 
 def _time(ms: int) -> datetime:

@@ -15,6 +15,7 @@ from .errors import TransactionConflict
 from .feeds import Scan
 from .results import Entry, entry_of
 
+_TIMEOUT_S = 10
 _ATTEMPTS_MAX = 16
 _WAIT_FIRST_S = 0.005
 _WAIT_MAX_S = 0.5
@@ -28,6 +29,10 @@ class Transaction(BufferedWrites):
     When something that was read has changed meanwhile, a read or the end of the block raises `TransactionConflict`, and
     nothing was done. An exception that leaves the block ends the transaction without effect.
     """
+
+    def __init__(self, native: _native.Transaction, *, is_retry: bool = False) -> None:
+        super().__init__(native)
+        self._is_retry = is_retry
 
     def get(self, key: Data) -> Entry:
         """What a key holds, with the transaction's own writes."""
@@ -67,6 +72,8 @@ class Transaction(BufferedWrites):
         return self._native.text_fields(arguments.key(key)).wait()
 
     def __enter__(self) -> Transaction:
+        if self._is_retry:
+            self._native.check_op_id().wait()
         return self
 
     def __exit__(
@@ -74,6 +81,9 @@ class Transaction(BufferedWrites):
     ) -> None:
         if error is None:
             self._native.commit().wait()
+        elif self._is_retry and isinstance(error, Exception) and getattr(error, "effect", "none") == "none":
+            # The block may have failed because it has read the effect of the earlier call.
+            self._native.abort_checked().wait()
         else:
             self._native.abort()
 
@@ -81,8 +91,9 @@ class Transaction(BufferedWrites):
 class Attempts:
     """When a transaction that met another one is run again: after a random time that may double with each attempt."""
 
-    def __init__(self, timeout: Time) -> None:
-        self._until = time.monotonic() + arguments.millis(timeout, "a timeout") / 1000
+    def __init__(self, timeout: Optional[Time]) -> None:
+        self._is_explicit = timeout is not None
+        self._until = time.monotonic() + arguments.millis(_TIMEOUT_S if timeout is None else timeout, "a timeout") / 1000
         self._made = 1
         self._last: Optional[_native.Transaction] = None
 
@@ -91,6 +102,11 @@ class Attempts:
         if self._last is not None:
             attempt.continue_from(self._last)
         self._last = attempt
+
+    @property
+    def timeout(self) -> Optional[float]:
+        """The time limit of the next attempt, or `None` for the default."""
+        return self.seconds_left if self._is_explicit else None
 
     @property
     def seconds_left(self) -> float:

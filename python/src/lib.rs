@@ -65,6 +65,8 @@ mod _native {
     #[pymodule_export]
     use super::result_feed::Feed;
     #[pymodule_export]
+    use super::results::LazyRevision;
+    #[pymodule_export]
     use super::snapshot_view::{View, open_view};
     #[pymodule_export]
     use super::trace::Trace;

@@ -18,7 +18,7 @@ pub(crate) struct ConnectionSettings {
     endpoints: Vec<String>,
     pub(crate) zone: Option<String>,
     pub(crate) keyspace: String,
-    timeout_ms: u64,
+    timeout_ms: Option<u64>,
     stay_in_zone: bool,
     forward: bool,
     via_endpoint: bool,
@@ -81,9 +81,10 @@ pub(crate) fn sum_range((min, max): SumLimits) -> (Bound<i64>, Bound<i64>) {
 
 impl ConnectionSettings {
     pub(crate) fn builder(self) -> ClientBuilder {
-        let mut builder = Client::builder()
-            .endpoints(self.endpoints)
-            .timeout(Duration::from_millis(self.timeout_ms));
+        let mut builder = Client::builder().endpoints(self.endpoints);
+        if let Some(timeout_ms) = self.timeout_ms {
+            builder = builder.timeout(Duration::from_millis(timeout_ms));
+        }
         if let Some(zone) = self.zone {
             builder = builder.zone(zone);
         }
@@ -188,7 +189,9 @@ impl ScanParams {
         start: impl FnOnce(ScanQuery) -> meridian_client::Scan,
     ) -> PyResult<meridian_client::Scan> {
         let (limit, descending) = (self.limit, self.descending);
-        let scan = start(self.query()?).with_descending(descending);
+        let scan = start(self.query()?)
+            .with_descending(descending)
+            .with_large_maps(true);
         Ok(match limit {
             Some(limit) => scan.with_limit(limit),
             None => scan,

@@ -21,7 +21,7 @@ use crate::errors::CallError;
 use crate::keyspace::Keyspace;
 use crate::options::{ScanParams, value_error};
 use crate::pending_call::{Pending, locked};
-use crate::results::{EntryDict, WatchEventDict};
+use crate::results::{EntryDict, LazyRevision, WatchEventDict};
 use crate::runtime::ProcessLocal;
 
 /// If its zone is unavailable for this long, a watch reports the error and then continues to wait.
@@ -31,8 +31,8 @@ const OUTAGE_REPORT_TIMEOUT: Duration = Duration::from_secs(10);
 const BATCH_ITEMS_MAX: usize = 1024;
 
 enum FeedSource {
-    Scan(Scan),
-    Watch(Watch),
+    Scan(Box<Scan>),
+    Watch(Box<Watch>),
     Follow(Follow),
 }
 
@@ -49,8 +49,8 @@ struct FeedState {
     source: tokio::sync::Mutex<FeedSource>,
     /// The received items and errors, in the order in which Python takes them.
     items: Mutex<VecDeque<Result<FeedItem, Error>>>,
-    /// The revision from which a watch continues after all queued items.
-    revision: Mutex<Option<String>>,
+    /// The revision from which a watch continues after the items that Python has taken.
+    revision: Mutex<Option<Revision>>,
     /// The lag of a watch at its last batch.
     lag: Mutex<Duration>,
     closed: watch::Sender<bool>,
@@ -62,17 +62,23 @@ pub(crate) struct Feed(ProcessLocal<Arc<FeedState>>);
 
 impl Feed {
     fn new(source: FeedSource) -> Self {
+        let revision = match &source {
+            FeedSource::Watch(watch) => {
+                Some(watch.revision().clone()).filter(|from| !from.is_empty())
+            }
+            FeedSource::Scan(_) | FeedSource::Follow(_) => None,
+        };
         Self(ProcessLocal::new(Arc::new(FeedState {
             source: tokio::sync::Mutex::new(source),
             items: Mutex::default(),
-            revision: Mutex::default(),
+            revision: Mutex::new(revision),
             lag: Mutex::default(),
             closed: watch::Sender::new(false),
         })))
     }
 
     pub(crate) fn from_scan(scan: Scan) -> Self {
-        Self::new(FeedSource::Scan(scan))
+        Self::new(FeedSource::Scan(Box::new(scan)))
     }
 }
 
@@ -92,10 +98,11 @@ impl Feed {
     #[staticmethod]
     fn changes(
         keyspace: &Keyspace,
-        keys: Vec<u8>,
-        is_prefix: bool,
+        watched: (Vec<u8>, bool),
         after: Option<&str>,
+        wants_states: bool,
     ) -> PyResult<Self> {
+        let (keys, is_prefix) = watched;
         let keys = if is_prefix {
             WatchKeys::Prefix(keys.into())
         } else {
@@ -106,21 +113,32 @@ impl Feed {
             None => Revision::default(),
         };
         let watch = keyspace.client()?.watch(WatchQuery { keys, from });
-        Ok(Self::new(FeedSource::Watch(
-            watch.patience(OUTAGE_REPORT_TIMEOUT),
-        )))
+        Ok(Self::new(FeedSource::Watch(Box::new(
+            watch
+                .with_states(wants_states)
+                .patience(OUTAGE_REPORT_TIMEOUT),
+        ))))
     }
 
     /// Returns a stream of all entries whose keys start with `prefix`, followed by their changes.
     #[staticmethod]
     fn follow(keyspace: &Keyspace, prefix: Vec<u8>) -> PyResult<Self> {
         let keyspace = Open::from(keyspace.client()?);
-        Ok(Self::new(FeedSource::Follow(keyspace.follow(prefix))))
+        Ok(Self::new(FeedSource::Follow(
+            keyspace.follow_states(prefix),
+        )))
     }
 
     /// Removes and returns the next queued item, or returns `None` if the queue is empty.
     fn take(&self, py: Python<'_>) -> PyResult<Option<FeedItem>> {
-        let next = locked(&self.0.get()?.items).pop_front();
+        let state = self.0.get()?;
+        let mut items = locked(&state.items);
+        let next = items.pop_front();
+        if let Some(Ok(FeedItem::Change(change))) = &next {
+            *locked(&state.revision) = Some(change.revision.0.clone());
+        }
+        drop(items);
+
         next.transpose()
             .map_err(|error| CallError::from(error).into_exception(py))
     }
@@ -135,24 +153,25 @@ impl Feed {
     }
 
     /// Waits for more scan entries or watch events. The call resolves to `false` if the stream has
-    /// ended or was closed.
-    fn more(&self) -> PyResult<Pending> {
+    /// ended or was closed, or if `timeout_ms` has passed.
+    fn more(&self, timeout_ms: Option<u64>) -> PyResult<Pending> {
         let state = Arc::clone(self.0.get()?);
+        let timeout = timeout_ms.map_or(Duration::MAX, Duration::from_millis);
         Ok(Pending::new(async move {
             let mut closed = state.closed.subscribe();
             tokio::select! {
                 biased;
                 _ = closed.wait_for(|closed| *closed) => Ok(false),
                 more = state.receive() => Ok(more?),
+                () = tokio::time::sleep(timeout), if timeout_ms.is_some() => Ok(false),
             }
         }))
     }
 
-    /// Returns the revision from which a watch continues after all received items, or `None` if the
-    /// watch has not started yet.
+    /// Returns the revision from which a watch continues after the items taken so far, or `None` if it has not started yet.
     #[getter]
-    fn revision(&self) -> PyResult<Option<String>> {
-        Ok(locked(&self.0.get()?.revision).clone())
+    fn revision(&self) -> PyResult<Option<LazyRevision>> {
+        Ok(locked(&self.0.get()?.revision).clone().map(LazyRevision))
     }
 
     /// Returns the lag of a watch at its last batch, in seconds.
@@ -165,6 +184,7 @@ impl Feed {
     fn close(&self) -> PyResult<()> {
         let state = self.0.get()?;
         state.closed.send_replace(true);
+
         locked(&state.items).clear();
         Ok(())
     }
@@ -186,7 +206,7 @@ impl FeedState {
                 Ok(more)
             }
             FeedSource::Watch(watch) => {
-                let first = watch.next_batch().await?;
+                let first = watch.next_changes().await?;
                 *locked(&self.lag) = watch.lag();
 
                 // Also take the batches that are available without waiting.
@@ -194,11 +214,13 @@ impl FeedState {
                 while let Some(result) = next.take() {
                     match result {
                         Ok(batch) => {
-                            let events = batch.events.into_iter().map(WatchEventDict::from);
+                            let events = batch.changes.into_iter().map(WatchEventDict::from);
                             items.extend(events.map(FeedItem::Change).map(Ok));
-                            *locked(&self.revision) = Some(batch.revision.to_string());
+                            if items.is_empty() {
+                                *locked(&self.revision) = Some(batch.revision);
+                            }
                             if items.len() < BATCH_ITEMS_MAX {
-                                next = watch.next_batch().now_or_never();
+                                next = watch.next_changes().now_or_never();
                             }
                         }
                         Err(error) => items.push_back(Err(error)),
@@ -224,7 +246,7 @@ impl FeedState {
 fn to_item(followed: Result<Followed, Error>) -> Option<Result<FeedItem, Error>> {
     let item = match followed {
         Ok(Followed::Entry(entry)) => FeedItem::Entry(entry.into()),
-        Ok(Followed::Change(event)) => FeedItem::Change(event.into()),
+        Ok(Followed::State(change)) => FeedItem::Change((*change).into()),
         Ok(Followed::Ready) => FeedItem::Mark("ready"),
         Ok(Followed::Reset) => FeedItem::Mark("reset"),
         Ok(_) => return None,

@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use az::SaturatingAs;
 use bytes::Bytes;
-use meridian_client::{Entry, Expiry, Sibling, WatchEvent, WriteLevel, Written};
-use pyo3::IntoPyObject;
+use meridian_client::{Entry, Expiry, KeyChange, Revision, Sibling, WriteLevel, Written};
+use pyo3::prelude::*;
+use pyo3::types::{PyString, PyType};
 
 /// The result of a read: all versions of a key.
 #[derive(IntoPyObject)]
@@ -17,6 +18,7 @@ pub(crate) struct EntryDict {
     zone: String,
     staleness_ms: Option<u64>,
     zones: Vec<String>,
+    complete: bool,
 }
 
 /// One version of a key.
@@ -53,7 +55,26 @@ pub(crate) struct WatchEventDict {
     zone: String,
     written_at_ms: u64,
     transaction: Option<String>,
-    revision: String,
+    pub(crate) revision: LazyRevision,
+    complete: bool,
+    entry: Option<EntryDict>,
+    repeated: bool,
+}
+
+/// A revision that becomes text only when it is used, because its size grows with the number of shards.
+#[pyclass(frozen, module = "meridian._native")]
+pub(crate) struct LazyRevision(pub(crate) Revision);
+
+#[pymethods]
+impl LazyRevision {
+    fn __str__(&self) -> String {
+        self.0.to_string()
+    }
+
+    /// Pickles and copies the revision as its text.
+    fn __reduce__<'py>(&self, py: Python<'py>) -> (Bound<'py, PyType>, (String,)) {
+        (py.get_type::<PyString>(), (self.0.to_string(),))
+    }
 }
 
 impl EntryDict {
@@ -67,7 +88,7 @@ impl From<Entry> for EntryDict {
         let expiries: Vec<_> = (0..entry.siblings.len())
             .map(|index| entry.expiry(index))
             .collect();
-        let versions = entry.versions;
+        let (complete, versions) = (entry.is_complete(), entry.versions);
         let siblings = versions.siblings.into_iter().zip(expiries);
         Self {
             key: versions.key,
@@ -76,6 +97,7 @@ impl From<Entry> for EntryDict {
             zone: versions.served_by.zone,
             staleness_ms: versions.staleness.map(millis),
             zones: versions.zones,
+            complete,
         }
     }
 }
@@ -112,8 +134,9 @@ impl From<Written> for WriteResultDict {
     }
 }
 
-impl From<WatchEvent> for WatchEventDict {
-    fn from(event: WatchEvent) -> Self {
+impl From<KeyChange> for WatchEventDict {
+    fn from(change: KeyChange) -> Self {
+        let event = change.event;
         Self {
             key: event.key,
             value: event.value,
@@ -122,7 +145,10 @@ impl From<WatchEvent> for WatchEventDict {
             zone: event.zone,
             written_at_ms: event.written_at_ms,
             transaction: event.transaction.map(|(id, _parts)| format!("{id:032x}")),
-            revision: event.revision.to_string(),
+            revision: LazyRevision(event.revision),
+            complete: change.is_complete,
+            entry: change.state.map(EntryDict::from),
+            repeated: change.is_repeat,
         }
     }
 }

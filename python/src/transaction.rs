@@ -1,7 +1,7 @@
 //! One attempt of an interactive transaction. `meridian/transactions.py` retries the transaction
 //! after a conflict.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use meridian_client::{Error, Fields, KeyRange, Txn, TxnOptions};
 use pyo3::prelude::*;
@@ -33,16 +33,20 @@ impl Transaction {
     fn new(
         keyspace: &Keyspace,
         operations_max: usize,
-        duration_ms: u64,
+        duration_ms: Option<u64>,
         level: Option<ConsistencyLevel>,
         op_id: Option<&str>,
     ) -> PyResult<Self> {
-        let options = TxnOptions {
+        let (defaults, mut client) = (TxnOptions::default(), keyspace.client()?);
+        let duration = duration_ms.map(Duration::from_millis);
+        if let Some(deadline) = duration.and_then(|duration| Instant::now().checked_add(duration)) {
+            client = client.waiting_for_rate_limit_until(deadline);
+        }
+        let txn = client.begin(&TxnOptions {
             operations_max,
-            duration_max: Duration::from_millis(duration_ms),
-            ..TxnOptions::default()
-        };
-        let txn = keyspace.client()?.begin(&options);
+            duration_max: duration.unwrap_or(defaults.duration_max),
+            ..defaults
+        });
         if let Some(level) = level {
             txn.set_level(level.to_write_level()?);
         }
@@ -153,6 +157,20 @@ impl Transaction {
         Ok(Pending::without_result(async move {
             txn.commit().await?;
             Ok(())
+        }))
+    }
+
+    fn check_op_id(&self) -> PyResult<Pending> {
+        let txn = self.0.get()?.clone();
+        Ok(Pending::without_result(async move {
+            Ok(txn.check_op_id().await?)
+        }))
+    }
+
+    fn abort_checked(&self) -> PyResult<Pending> {
+        let txn = self.0.get()?.clone();
+        Ok(Pending::without_result(async move {
+            Ok(txn.abort_checked().await?)
         }))
     }
 

@@ -15,11 +15,10 @@ import meridian
 CONSUMER = """
 import sys
 from test_manual import DOCS, run
-zone, source, index, finder, *endpoints = sys.argv[1:]
+zone, source, index, *endpoints = sys.argv[1:]
 guide = run(DOCS / "guides/change-feed.md")[1]
-pinned = guide["meridian"].connect(*endpoints, zone=zone, stay_in_zone=True)
-anywhere = guide["meridian"].connect(*endpoints, zone=zone)
-guide["run"](pinned[source], anywhere[index], guide[finder])
+client = guide["meridian"].connect(*endpoints, zone=zone)
+guide["run"](client[source], client[index])
 """
 
 
@@ -55,15 +54,15 @@ class ChangeFeed(ClusterTest):
                 else:
                     orders.put(order, choices.choice(["ada", "bo", "cy", "di"]))
 
-    def check_index_follows(self, mode, mode_change, finder):
+    def check_index_follows(self, mode, mode_change):
         source = self.create(f"orders-{mode}", "--mode", mode, "--shards", "2", "--history", "1h")
         target = self.create(f"index-{mode}", "--mode", "sync", "--shards", "1")
         client = self.connect(zone=EAST, forward=True)
         orders, index = client[source], client[target]
-        first = self.start_consumer(WEST, source, target, finder)
+        first = self.start_consumer(WEST, source, target)
         self.until(lambda: index.get("revision"))
         start = index.get("revision").text
-        second = self.start_consumer(SOUTH, source, target, finder)
+        second = self.start_consumer(SOUTH, source, target)
 
         stop = threading.Event()
         self.addCleanup(stop.set)
@@ -114,10 +113,10 @@ class ChangeFeed(ClusterTest):
         self.assertEqual((len(dots), len(set(dots))), (processed(), processed()))
 
     def test_index_of_a_sync_keyspace_survives_a_lost_zone_a_split_and_a_mode_change(self):
-        self.check_index_follows("sync", ("--mode", "snapshot", "--home", SOUTH), "from_events")
+        self.check_index_follows("sync", ("--mode", "snapshot", "--home", SOUTH))
 
     def test_index_of_an_async_keyspace_survives_a_lost_zone_a_split_and_a_mode_change(self):
-        self.check_index_follows("async", ("--mode", "sync"), "from_reads")
+        self.check_index_follows("async", ("--mode", "sync"))
 
     def test_watch_continues_in_another_zone_while_its_own_is_down(self):
         with self.connect(zone=WEST).watch(self.prefix) as watch:

@@ -85,10 +85,9 @@ def requests_for_the_whole_value_are_rejected() -> None:
     assert "--format jsonl" in rejection("export", f"{FOLDER}/large.csv", "--prefix", "large:")
     assert kv("scan", "--prefix", "large:", "--keys-only").split() == [KEY]
     command = ["kv", "watch", KEY, "--limit", "1"]
-    with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as plain:
-        with subprocess.Popen([*command, "--large-maps"], stdout=subprocess.PIPE, text=True) as listing:
-            expect("both watches end", lambda: bool(ZONES[0].hincrby(KEY, "n", 1)) and None not in (plain.poll(), listing.poll()))
-            assert "MAP_TOO_LARGE" in plain.communicate()[1] and "(map of " in listing.communicate()[0]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as watch:
+        expect("the watch ends", lambda: bool(ZONES[0].hincrby(KEY, "n", 1)) and watch.poll() is not None)
+        assert "(map of " in watch.communicate()[0]
 
 
 def delete_keeps_a_concurrent_write() -> None:

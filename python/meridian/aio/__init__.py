@@ -11,7 +11,7 @@ What is returned and raised is in `meridian`.
 
 from .cache import Cache
 from .client import Client, Keyspace, Session, connect
-from .feeds import Follow, Scan, Watch
+from .feeds import Follow, Scan, StateWatch, Watch
 from .locks import Lock
 from .transactions import Transaction, View
 
@@ -23,6 +23,7 @@ __all__ = [
     "Lock",
     "Scan",
     "Session",
+    "StateWatch",
     "Transaction",
     "View",
     "Watch",

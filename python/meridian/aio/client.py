@@ -19,7 +19,7 @@ from ..results import Entry, Written, entry_of, written_of
 from ..transactions import Attempts
 from ..updates import Said, asked
 from .cache import Cache
-from .feeds import Follow, Scan, Watch
+from .feeds import Follow, Scan, StateWatch, Watch
 from .locks import Lock
 from .transactions import Transaction, View
 from .waiting import answered
@@ -258,9 +258,14 @@ class Keyspace:
     async def update(
         self, key: Data, change: Callable[[Entry], Said], *, keep_ttl: bool = True, op_id: Optional[str] = None
     ) -> Optional[Written]:
-        """Reads a key, asks `change` what it is to hold instead, and writes that in place of all that was read.
+        """Reads a key, passes its entry to `change`, and replaces all versions that were read with the result.
 
-        `change` is an ordinary function, and may be asked several times. See `meridian.Keyspace.update`.
+        `change` is an ordinary function, and is called again if another write comes first. It returns a value,
+        `Put(value, ttl)`, `None` to delete the key, or the entry itself to keep it. In that case, this returns `None`.
+
+        keep_ttl: whether a plain value expires when the current one would have. `False` removes the TTL.
+        op_id: that of an error with an unknown outcome. If the earlier call has taken effect, this one raises
+            `AlreadyApplied` without calling `change`.
         """
         written = await answered(self._native.update(arguments.key(key), asked(change, keep_ttl), op_id))
         return None if written is None else written_of(written)
@@ -305,11 +310,23 @@ class Keyspace:
         return cache
 
     def watch(self, prefix: Data = b"", *, key: Optional[Data] = None, after: Optional[str] = None) -> Watch:
-        """The changes of the keys that begin so, or of one key: `async for change in keyspace.watch("cart/"): …`"""
-        return Watch(_native.Feed.changes(self._native, *options.watched(prefix, key), after))
+        """Returns the writes to the keys with `prefix`, or to one `key`, from now on or `after` a revision.
+
+        Each write is delivered once. To keep a copy of the keys, use `follow` or `watch_states`.
+        """
+        return Watch(_native.Feed.changes(self._native, options.watched(prefix, key), after, False))
+
+    def watch_states(
+        self, prefix: Data = b"", *, key: Optional[Data] = None, after: Optional[str] = None
+    ) -> StateWatch:
+        """Like `watch`, but each change has the resulting state of its key, with all siblings.
+
+        A state is sent again if it needs a correction, for example after the watch has moved to another zone.
+        """
+        return StateWatch(_native.Feed.changes(self._native, options.watched(prefix, key), after, True))
 
     def follow(self, prefix: Data = b"") -> Follow:
-        """All entries whose keys begin so, then their changes as they come, without a gap: what a cache is fed with."""
+        """Returns all entries with `prefix`, and then the state of each key that changes, without a gap."""
         return Follow(_native.Feed.follow(self._native, arguments.data(prefix, "a prefix")))
 
     def lock(self, name: Data, *, ttl: Time = 10, wait: Time = 30) -> Lock:
@@ -320,35 +337,44 @@ class Keyspace:
     def transaction(
         self,
         *,
-        timeout: Time = 10,
+        timeout: Optional[Time] = None,
         operations_max: int = 128,
         level: Optional[WriteLevel] = None,
         op_id: Optional[str] = None,
     ) -> Transaction:
-        """Several keys as one: `async with keyspace.transaction() as txn: …`
+        """Returns a transaction for `async with keyspace.transaction() as txn: …`, which commits at the end of the block.
 
-        `level` is the number of zones that must have all of its writes. See `transact`, which begins anew after a
-        conflict.
+        It raises `TransactionConflict` after a conflict, whereas `transact` starts again. Both take the same options.
         """
-        duration_ms = arguments.millis(timeout, "a timeout")
+        duration_ms = None if timeout is None else arguments.millis(timeout, "a timeout")
         operations = arguments.number(operations_max, "operations_max")
-        return Transaction(_native.Transaction(self._native, operations, duration_ms, write_level(level), op_id))
+        native = _native.Transaction(self._native, operations, duration_ms, write_level(level), op_id)
+        return Transaction(native, is_retry=op_id is not None)
 
     async def transact(
         self,
         body: Callable[[Transaction], Awaitable[T]],
         *,
-        timeout: Time = 10,
+        timeout: Optional[Time] = None,
         operations_max: int = 128,
         level: Optional[WriteLevel] = None,
         op_id: Optional[str] = None,
     ) -> T:
-        """Awaits `body` in a transaction, and again when it met another one, so it should do nothing else."""
+        """Awaits `body` in a transaction, commits it, and returns the result of `body`.
+
+        After a conflict, `body` runs again, so it should have no side effects.
+
+        timeout: the time limit for all attempts. The default is 10 seconds, apart from waits for a rate limit.
+        operations_max: the most keys and ranges that the transaction may read and write.
+        level: the number of zones that must have all of its writes.
+        op_id: that of an error with an unknown outcome. If the earlier call has committed, this one raises
+            `AlreadyApplied`.
+        """
         attempts = Attempts(timeout)
         while True:
             try:
                 async with self.transaction(
-                    timeout=attempts.seconds_left, operations_max=operations_max, level=level, op_id=op_id
+                    timeout=attempts.timeout, operations_max=operations_max, level=level, op_id=op_id
                 ) as txn:
                     attempts.begin(txn._native)
                     result = await body(txn)
@@ -457,7 +483,7 @@ def connect(
     *endpoints: options.Endpoints,
     zone: Optional[str] = None,
     keyspace: str = "default",
-    timeout: Time = 5,
+    timeout: Optional[Time] = None,
     stay_in_zone: bool = False,
     forward: bool = False,
     via_endpoint: bool = False,

@@ -1,18 +1,22 @@
-"""What comes piece by piece: scans, watches, and one after the other."""
+"""The iterators of scans, watches and `follow`."""
 
 from __future__ import annotations
 
 import asyncio
+import time
 from types import TracebackType
 from typing import Any, AsyncIterator, Generic, Optional, Type, TypeVar
 
 from .. import _native
+from ..arguments import Time, millis
 from ..errors import Unavailable
 from ..feeds import PAUSE_S, log
-from ..results import Change, Entry, Shown, change_of, entry_of, shown_of
+from ..results import Change, Entry, Shown, StateChange, change_of, entry_of, shown_of, state_change_of
 from .waiting import answered
 
 T = TypeVar("T")
+C = TypeVar("C", bound=Change)
+W = TypeVar("W", bound="Changes[Any]")
 
 
 class Feed(AsyncIterator[T], Generic[T]):
@@ -33,7 +37,7 @@ class Feed(AsyncIterator[T], Generic[T]):
         raise NotImplementedError
 
     async def _more(self) -> bool:
-        return await answered(self._feed.more())
+        return await answered(self._feed.more(None))
 
 
 class Scan(Feed[Entry]):
@@ -57,7 +61,7 @@ class Endless(Feed[T]):
 
 
 class Follow(Endless[Shown]):
-    """All entries, then `Ready`, then changes as they come, without end: see `meridian.Follow`."""
+    """Yields the existing entries, then `Ready`, and then every change. See `meridian.Follow`."""
 
     def _made(self, facts: Any) -> Shown:
         return shown_of(facts)
@@ -66,57 +70,71 @@ class Follow(Endless[Shown]):
         return self
 
 
-class Watch(Endless[Change]):
-    """Changes as they come, without end: see `meridian.Watch`."""
+class Changes(Endless[C]):
+    """Yields changes until it is closed, and waits out outages.
 
-    _revision: Optional[str] = None
+    Within an `async with` block, it has started: every later write is delivered.
+    """
 
     @property
     def revision(self) -> Optional[str]:
-        """Where to go on after the last change that was returned: `watch(after=…)`.
+        """The position after the changes returned so far, for `after=`. `None` before the watch has started.
 
-        `None` before the watch has begun.
+        While the watch waits, it also advances past the changes of other keys.
         """
-        return self._revision or self._feed.revision
+        revision = self._feed.revision
+        return None if revision is None else str(revision)
 
     @property
     def lag(self) -> float:
         """The age in seconds of the oldest pending change, when the watch received its last batch."""
         return self._feed.lag
 
-    async def next_batch(self, limit: int = 100) -> list[Change]:
+    async def next_batch(self, limit: int = 100, *, timeout: Optional[Time] = None) -> list[C]:
         """Waits for a change, and returns it with those that have already arrived, up to `limit`.
 
-        Returns an empty list once the watch is closed.
+        Returns an empty list after `timeout`, and once the watch is closed.
         """
         if limit < 1:
             raise ValueError(f"limit must be at least 1, not {limit}")
-        try:
-            changes = [await self.__anext__()]
-        except StopAsyncIteration:
-            return []
+        deadline = None if timeout is None else time.monotonic() + millis(timeout, "a timeout") / 1000
+        while (facts := self._feed.take()) is None:
+            if not await self._more(deadline):
+                return []
 
+        changes = [self._made(facts)]
         while len(changes) < limit and self._feed.has_change:
             changes.append(self._made(self._feed.take()))
         return changes
 
-    def _made(self, facts: Any) -> Change:
-        change = change_of(facts)
-        self._revision = change.revision
-        return change
-
-    async def _more(self) -> bool:
-        waits = False
-        while True:
+    async def _more(self, deadline: Optional[float] = None) -> bool:
+        has_warned = False
+        while deadline is None or time.monotonic() < deadline:
+            left_ms = None if deadline is None else max(0, round((deadline - time.monotonic()) * 1000))
             try:
-                return await super()._more()
+                return await answered(self._feed.more(left_ms))
             except Unavailable as error:
-                if not waits:
+                if not has_warned:
                     log.warning("a watch waits for its zone: %s", error)
-                waits = True
+                has_warned = True
                 await asyncio.sleep(PAUSE_S)
+        return False
 
-    async def __aenter__(self) -> Watch:
-        while self._feed.revision is None and await self._more():
+    async def __aenter__(self: W) -> W:
+        while self.revision is None and await self._more():
             pass
         return self
+
+
+class Watch(Changes[Change]):
+    """Yields each write once, with the value that it has written."""
+
+    def _made(self, facts: Any) -> Change:
+        return change_of(facts)
+
+
+class StateWatch(Changes[StateChange]):
+    """Yields the resulting state of a key after each change. A copy of them ends with the keyspace's contents."""
+
+    def _made(self, facts: Any) -> StateChange:
+        return state_change_of(facts)

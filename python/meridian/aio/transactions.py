@@ -22,6 +22,10 @@ class Transaction(BufferedWrites):
     See `meridian.Transaction`. Writes are not awaited, because they are buffered until the commit.
     """
 
+    def __init__(self, native: _native.Transaction, *, is_retry: bool = False) -> None:
+        super().__init__(native)
+        self._is_retry = is_retry
+
     async def get(self, key: Data) -> Entry:
         """What a key holds, with the transaction's own writes."""
         return entry_of(await answered(self._native.get(arguments.key(key))))
@@ -60,6 +64,8 @@ class Transaction(BufferedWrites):
         return await answered(self._native.text_fields(arguments.key(key)))
 
     async def __aenter__(self) -> Transaction:
+        if self._is_retry:
+            await answered(self._native.check_op_id())
         return self
 
     async def __aexit__(
@@ -67,6 +73,9 @@ class Transaction(BufferedWrites):
     ) -> None:
         if error is None:
             await answered(self._native.commit())
+        elif self._is_retry and isinstance(error, Exception) and getattr(error, "effect", "none") == "none":
+            # The block may have failed because it has read the effect of the earlier call.
+            await answered(self._native.abort_checked())
         else:
             self._native.abort()
 
