@@ -20,10 +20,8 @@ mod stalled_node;
 mod task;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::pin::Pin;
 use std::sync::Arc;
 
-use futures::Stream;
 use meridian_core::Error;
 use meridian_core::catalog::users::Permission;
 use meridian_core::catalog::{Catalog, Keyspace};
@@ -31,7 +29,6 @@ use meridian_core::ids::{GroupId, KeyspaceId, ShardId};
 use meridian_core::limits::KEY_SIZE_BYTES_MAX;
 use meridian_core::reads::watch::{self, WatchSelection};
 use meridian_proto::kv::v1 as kv;
-use tonic::Status;
 
 use super::KvService;
 use crate::access::{Authorized, Permissions, Principal, ProtectedResource, while_authorized};
@@ -45,11 +42,10 @@ use change_source::ChangeSource;
 pub(super) use history_start::history_starts;
 pub use key_waiters::{ChangeSeen, KeyWaiters};
 use messages::MessageWriter;
+pub(super) use queue::WatchStream;
 pub use remote_poller::RemoteShardPollers;
 use stalled_node::check_receives_changes;
 use task::WatchTask;
-
-pub(super) type WatchStream = Pin<Box<dyn Stream<Item = Result<kv::WatchResponse, Status>> + Send>>;
 
 impl KvService {
     /// Authorizes and registers a watch, spawns its task, and returns the stream of responses.

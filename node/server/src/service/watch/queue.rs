@@ -4,17 +4,22 @@
 //! before it.
 
 use std::future::Future;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::Stream;
 use meridian_proto::kv::v1 as kv;
 use prost::Message as _;
 use tokio::sync::{mpsc, oneshot};
+use tonic::Status;
 
-use super::WatchStream;
 use crate::api_error::ApiError;
 use crate::memory::{BufferAccount, BufferCharge};
 use crate::support::task::AbortOnDrop;
+
+pub(in crate::service) type WatchStream =
+    Pin<Box<dyn Stream<Item = Result<kv::WatchResponse, Status>> + Send>>;
 
 /// The sending half of a watch's response queue. It is owned by the task that reads the changes.
 pub(super) struct EventSender {
