@@ -1,4 +1,8 @@
 //! Runs the Rust examples of `docs/guides/rust.md` and `README.md` against a real cluster.
+#![expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "the examples match only the variants that they need"
+)]
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
