@@ -29,11 +29,11 @@ use rand::Rng;
 
 use crate::api::growth::PartGrowth;
 use crate::api::internal_requests::{InternalRequest, InternalResponse};
-use crate::api::request::Response;
+use crate::api::request::{Request, Response};
 use crate::api::stored_reads::retry_part;
 use crate::api::transaction::{
-    ActionResult, Transaction, TransactionId, TransactionPart, TransactionResult, TxnDecision,
-    WrittenParts,
+    ActionResult, Transaction, TransactionComparison, TransactionId, TransactionPart,
+    TransactionResult, TxnDecision, WrittenParts,
 };
 use crate::consensus::{Group, RequestPath};
 use crate::core::Core;
@@ -308,10 +308,7 @@ impl Core {
                 return self.handle_growth(id, shard, growth);
             }
             Ok(_) => shard_timeout_error(),
-            // The participant has committed an earlier attempt, of which the anchor has no result.
-            Err(Error::OpIdReused { op_id }) => {
-                return self.abort_attempt(id, Error::OutcomeUnknown { op_id });
-            }
+            Err(Error::OpIdReused { .. }) => return self.pass_to_former_anchor(id, shard),
             Err(error) => error,
         };
         let has_leader_hint = matches!(error, Error::NotLeader { leader: Some(_) });
@@ -463,6 +460,50 @@ impl Core {
                     Err(Error::OutcomeUnknown { op_id }),
                     &mut self.tracker,
                 );
+            }
+        }
+    }
+
+    /// Aborts an attempt whose op id the participant `shard` has committed before op ids determined the anchor. If the
+    /// transaction's keys make that shard the anchor, it responds to the retry.
+    fn pass_to_former_anchor(&mut self, id: TransactionId, shard: ShardId) {
+        let Some(mut attempt) = self.coordinations.close(id) else {
+            return;
+        };
+        let mut retry = attempt.transaction.clone();
+        let (keyspace, op_id, deadline_ns) = (retry.keyspace, retry.op_id, attempt.deadline_ns);
+        retry
+            .compare
+            .pop_if(|last| matches!(last, TransactionComparison::Anchor { .. }));
+        let sharding = self.node.sharding(keyspace);
+        let group = self.node.serving_group(keyspace, shard);
+        let group = group.filter(|_| retry.anchor(|key| sharding.shard_of(key)) == shard);
+        let target =
+            group.and_then(|group| Some((group, self.tracker.presumed_leader(&self.node, group)?)));
+
+        let origins = if target.is_some() {
+            std::mem::take(&mut attempt.origins)
+        } else {
+            Vec::new()
+        };
+        self.finish_aborted_attempt(id, attempt, Error::OutcomeUnknown { op_id });
+        for (origin, (group, leader)) in origins.into_iter().zip(target.into_iter().cycle()) {
+            let routed = RoutedRequest {
+                origin,
+                deadline_ns,
+                deadline_capped: false,
+                group,
+            };
+            let request = Request::from(retry.clone());
+            if self.node.is_for_this_core(leader, &request) {
+                self.dispatch(routed, request);
+            } else {
+                let waiter = Waiter::for_request(
+                    &routed,
+                    WaitReason::Forwarded(Error::OutcomeUnknown { op_id }),
+                );
+                self.tracker
+                    .send_request(&self.node, leader, request, waiter);
             }
         }
     }

@@ -210,3 +210,47 @@ fn first_transaction_of_a_new_keyspace_counts_only_the_shards_that_it_writes() {
     };
     assert_eq!(set.siblings()[0].transaction.unwrap().parts, 1);
 }
+
+/// Commits a transaction on shards 0 and 1 as a node below level 14 does, and returns the response to a retry on `retried` at `anchor`.
+fn retry_at_another_anchor(retried: [u16; 2], anchor: u16) -> Option<RequestResult> {
+    let mut world = TransactionCluster::new();
+    let op_id = world.op_id();
+    let writing = |shards: [u16; 2], value, compare| Transaction {
+        keyspace: KeyspaceId::DEFAULT,
+        op_id,
+        compare,
+        then: shards.map(|shard| put(&shard_key(shard), value)).into(),
+        otherwise: Vec::new(),
+    };
+    world
+        .call(0, Request::from(writing([0, 1], "new", Vec::new())))
+        .unwrap();
+
+    let compare = vec![TransactionComparison::Anchor {
+        shard: ShardId(anchor),
+    }];
+    let id = world.send(0, Request::from(writing(retried, "again", compare)));
+    world.run(LONG_MS);
+    assert_eq!(world.common_value(&[0, 1]), "new");
+    world.take_response(id)
+}
+
+#[test]
+fn retry_after_the_anchor_has_moved_gets_its_first_result() {
+    for anchor in 1..SHARDS {
+        let response = retry_at_another_anchor([0, 1], anchor);
+        assert!(
+            matches!(&response, Some(Ok(Response::Transacted(done))) if done.repeated),
+            "{response:?}"
+        );
+    }
+}
+
+#[test]
+fn retry_with_another_first_key_after_the_anchor_has_moved_is_not_applied() {
+    let response = retry_at_another_anchor([1, 0], 2);
+    assert!(
+        matches!(response, Some(Err(Error::OutcomeUnknown { .. }))),
+        "{response:?}"
+    );
+}
