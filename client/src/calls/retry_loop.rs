@@ -18,6 +18,7 @@ use crate::retries::failed_attempts::FailedAttempts;
 use crate::retries::rate_limit_wait::{RATE_LIMIT_WAIT_MAX, RateLimitWait, await_turn};
 use crate::retries::retry::{attempt_timeout, backoff, delay_after_rejection};
 use crate::routing::routes::{RouteNode, RoutingScope, RoutingTable};
+use crate::routing::shard_routing::target_shard;
 use crate::routing::sync_failover::SyncFailover;
 use crate::values::error::{Effect, Error, ErrorKind};
 use crate::values::options::millis;
@@ -154,9 +155,9 @@ impl<'a> RetryLoop<'a> {
         let routes = self.inner.routes();
         let shard = routes.shard_of_operation(self.keyspace, &self.operation);
         let is_transaction = matches!(self.operation, Operation::Transact(_));
-        let anchor = shard
-            .filter(|_| is_transaction)
-            .and_then(|shard| Some((shard, routes.shard_count(self.keyspace)?)));
+        let anchor = is_transaction
+            .then(|| routes.anchor(self.keyspace, target_shard(&self.operation)?))
+            .flatten();
         self.inner.check_route(&routes, self.keyspace)?;
         let mut node = self.choose_node(&routes, shard)?;
         let may_diverge = self.may_write_in_several_zones(&routes);

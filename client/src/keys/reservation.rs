@@ -9,6 +9,7 @@ use wire::operation::Operation;
 use wire::outcome::Outcome;
 
 use crate::calls::client::{Client, wrong_result_type};
+use crate::routing::shard_routing::ShardRef;
 use crate::values::error::{Error, ErrorKind};
 use crate::values::tokens_and_op_ids::{OpId, SessionToken};
 
@@ -53,9 +54,7 @@ impl Client {
 
         let fresh = OpId::fresh(self.time_ms_in(&self.inner().widest_scope()).await?);
         let (routes, keyspace) = (self.inner().routes(), self.keyspace_name());
-        let anchor = routes
-            .shard(keyspace, key)
-            .zip(routes.shard_count(keyspace));
+        let anchor = routes.anchor(keyspace, ShardRef::Key(key));
         Ok(anchor.map_or(fresh, |(shard, shards)| fresh.for_shard(shard, shards)))
     }
 

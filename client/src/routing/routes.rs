@@ -199,13 +199,33 @@ impl RoutingTable {
 
     /// Returns the shard of `key`, or `None` if the keyspace is unknown.
     pub(crate) fn shard(&self, keyspace: &str, key: &[u8]) -> Option<u32> {
+        self.shard_after_split(keyspace, key, 1)
+            .map(|(shard, _)| shard)
+    }
+
+    /// Returns the shard of `key` and the number of shards, if each shard were split into `factor`.
+    fn shard_after_split(&self, keyspace: &str, key: &[u8], factor: u32) -> Option<(u32, u32)> {
         let routes = self.keyspaces.get(keyspace)?;
         let hashed = if routes.has_hash_tags {
             hash_tag(key)
         } else {
             key
         };
-        Some(shard_of(hashed, routes.shards))
+        let shards = routes.shards.saturating_mul(factor);
+        Some((shard_of(hashed, shards), shards))
+    }
+
+    /// Returns the shard that a new op id must name to be decided at `target`, with the number of shards. It also holds after
+    /// most splits that this table does not have yet.
+    pub(crate) fn anchor(&self, keyspace: &str, target: ShardRef<'_>) -> Option<(u32, u32)> {
+        /// It has many divisors, and an op id can name this many times the most shards.
+        const SPLIT_FACTOR: u32 = 240;
+
+        match target {
+            ShardRef::Key(key) => self.shard_after_split(keyspace, key, SPLIT_FACTOR),
+            ShardRef::Shard(shard) => Some((shard, self.shard_count(keyspace)?)),
+            ShardRef::OpId(_) => None,
+        }
     }
 
     /// Returns the number of shards of the keyspace, if the table has it.
