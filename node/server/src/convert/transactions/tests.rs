@@ -132,7 +132,14 @@ fn transaction_converts_with_all_comparisons_and_actions() {
         op_id: None,
     };
     let converted = transaction(wire).unwrap();
-    assert_eq!(converted.op_id, OpId { stamp_ms: 0, id: 6 });
+    // The first two bytes of a generated id name the anchor.
+    assert_eq!(
+        OpId {
+            id: converted.op_id.id << 16 >> 16,
+            ..converted.op_id
+        },
+        OpId { stamp_ms: 0, id: 6 }
+    );
     assert_eq!(
         converted.compare,
         [
@@ -496,7 +503,7 @@ fn repeated_transaction_has_no_results() {
 
 #[test]
 fn clients_and_cores_agree_on_the_shard_of_an_op_id() {
-    for (id, shards) in [(0, 1), (7, 5), (u128::MAX, 256), (0xabcd << 112 | 99, 85)] {
+    for (id, shards) in [(0, 1), (7, 5), (u128::MAX, 256), (0xabcd << 112 | 0x63, 85)] {
         let shard = meridian_core::catalog::Sharding::by_key(shards).shard_of_op_id(id);
         assert_eq!(
             u32::from(shard.0),
