@@ -3,6 +3,8 @@
 //! Source: Fowler, Noll, Vo, "FNV hash", parameters for 64 bits. Hash tags follow the Redis Cluster
 //! specification.
 
+use std::ops::Range;
+
 use crate::ids::ShardId;
 
 /// How a keyspace assigns keys to shards.
@@ -27,6 +29,21 @@ impl Sharding {
     pub fn shard_of(self, key: &[u8]) -> ShardId {
         let tag = self.has_hash_tags.then(|| hash_tag(key)).flatten();
         shard_of(tag.unwrap_or(key), self.shards)
+    }
+
+    /// Returns the shards that can have keys in `[from, to)`. That is only one if all those keys begin with the same hash tag.
+    pub fn shards_of_range(self, from: &[u8], to: Option<&[u8]>) -> Range<u16> {
+        let tag = self.has_hash_tags.then(|| hash_tag(from)).flatten();
+        let through_tag = tag.and_then(|tag| {
+            from.get(..from.iter().position(|byte| *byte == b'{')? + tag.len() + 2)
+        });
+        match through_tag.zip(to) {
+            Some((prefix, to)) if *to <= *meridian_storage::prefix_end(prefix) => {
+                let shard = self.shard_of(from).0;
+                shard..shard + 1
+            }
+            Some(_) | None => 0..self.shards,
+        }
     }
 
     /// Returns the shard that decides the transactions with the op id `id`. After a split, it is a child of the earlier one.
@@ -69,6 +86,36 @@ pub fn key_hash(key: &[u8]) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn range_within_one_hash_tag_has_one_shard() {
+        let shard = TAGGED.shard_of(b"{7}").0;
+        for (from, to) in [("u{7}", "u{7~"), ("u{7}/a", "u{7}/b"), ("{7}{8}", "{7}{9}")] {
+            assert_eq!(
+                TAGGED.shards_of_range(from.as_bytes(), Some(to.as_bytes())),
+                shard..shard + 1
+            );
+        }
+    }
+
+    #[test]
+    fn range_that_leaves_its_hash_tag_has_all_shards() {
+        for (from, to) in [
+            ("u{7", Some("u{8")),
+            ("u{7}", Some("u{8}")),
+            ("u{7}", None),
+            ("u{}{7}", Some("u{}{7~")),
+        ] {
+            assert_eq!(
+                TAGGED.shards_of_range(from.as_bytes(), to.map(str::as_bytes)),
+                0..251
+            );
+        }
+        assert_eq!(
+            Sharding::by_key(251).shards_of_range(b"{7}", Some(b"{7~")),
+            0..251
+        );
+    }
 
     const TAGGED: Sharding = Sharding {
         shards: 251,

@@ -1,4 +1,4 @@
-//! Reads one page of a scan from every shard, and encodes the merged result.
+//! Reads one page of a scan from every shard that can have its keys, and encodes the merged result.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -72,6 +72,17 @@ impl ShardResults {
         };
         self.pages.insert(shard, (keys, more));
         Ok(())
+    }
+
+    /// Returns the shards whose share of `share` keys may have been too small for the page.
+    fn exhausted_shards(&self, share: usize, plan: &ScanPlan) -> Vec<u16> {
+        let pages: Vec<_> = self.pages.values().collect();
+        let positions = shares::exhausted_shards(&pages, share, plan.limit, plan.order);
+        let shards = (0..).zip(self.pages.keys());
+        shards
+            .filter(|(position, _)| positions.binary_search(position).is_ok())
+            .map(|(_, shard)| shard.0)
+            .collect()
     }
 }
 
@@ -173,15 +184,17 @@ impl KvService {
             ApiError::from_core(meridian_core::Error::Overloaded { what })
         })?;
 
+        let sharding = scope.catalog.sharding(scope.keyspace);
+        let shards = sharding.shards_of_range(&plan.from, plan.to.as_deref());
         // A stamp covers what was read, and the same directories appear in every shard.
         let needs_full_pages =
             matches!(plan.source, ScanSource::Stamped) || options.dir_len.is_some();
         let mut limit = if needs_full_pages {
             plan.limit
         } else {
-            shares::keys_per_shard(plan.limit, scope.keyspace.shards)
+            shares::keys_per_shard(plan.limit, shards.end - shards.start)
         };
-        let mut shards: Vec<u16> = (0..scope.keyspace.shards).collect();
+        let mut shards: Vec<u16> = shards.collect();
         let mut found = ShardResults {
             age_ms: Some(0),
             ..ShardResults::default()
@@ -204,12 +217,7 @@ impl KvService {
             }
 
             if limit < plan.limit {
-                shards = shares::exhausted_shards(
-                    &found.pages.values().collect::<Vec<_>>(),
-                    limit,
-                    plan.limit,
-                    plan.order,
-                );
+                shards = found.exhausted_shards(limit, plan);
                 limit = plan.limit;
             }
         }
