@@ -265,6 +265,11 @@ pub(crate) const WATCH_PAGE_BYTES: usize = 256 << 10;
 /// history within seconds, and a client that reconnects must not be behind it.
 pub(crate) const WATCH_ADVANCE_INTERVAL: Duration = Duration::from_secs(1);
 
+/// The time and the size of a shard's changes to other keys after which a watcher reads past them. Both are far below what
+/// a history retains.
+pub(crate) const WATCH_SKIPPED_TIME_MAX: Duration = Duration::from_millis(500);
+pub(crate) const WATCH_SKIPPED_BYTES_MAX: usize = 64 << 10;
+
 /// The number of entries in a page of a scan whose client specifies no limit.
 pub(crate) const SCAN_LIMIT_DEFAULT: u32 = 100;
 

@@ -8,6 +8,7 @@
 //! keyspace's shards.
 
 pub(crate) mod backup_delta;
+pub mod changed_keys;
 pub mod feed;
 mod feed_cursors;
 pub mod feed_position;

@@ -501,6 +501,10 @@ impl CoreThread {
                 if durability == Durability::Synced {
                     self.record_fsync(started);
                 }
+                let changed = std::mem::take(&mut self.out.changed);
+                self.context
+                    .change_notifier
+                    .notify_written(&changed, &batch);
                 LoopControl::Continue
             }
             Err(error) => self.handle_write_failure(&error),

@@ -82,7 +82,6 @@ impl CoreThread {
             read_responders,
             is_rolled_back: is_old_copy,
             notices,
-            changed,
             ..
         } = std::mem::take(&mut self.out);
         if let Some(users) = users {
@@ -101,7 +100,6 @@ impl CoreThread {
         if let Some(routes) = peer_routes {
             self.publish_peer_routes(&routes);
         }
-        self.context.change_notifier.notify_changed(&changed);
         for notice in notices {
             self.handle_notice(notice);
         }

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use meridian_core::api::cache_invalidation::{ChangePosition, InvalidatedKeys, InvalidationQuery};
 use meridian_core::api::request::{Query, Read, ReadLevel, ReadResult, Response};
+use meridian_core::api::watch::WatchSelection;
 use meridian_core::catalog::users::Permission;
 use meridian_core::ids::ShardId;
 use meridian_core::limits::KEY_SIZE_BYTES_MAX;
@@ -125,12 +126,12 @@ async fn wait_for_local_change(
 ) {
     let (keyspace, all): (_, BTreeSet<ShardId>) = (scope.keyspace.id, shards(scope).collect());
     let groups = service.serving_groups(scope.catalog, keyspace, &all);
-    let registration =
-        service
-            .calls
-            .cores
-            .change_notifier()
-            .register(keyspace, all, CACHE_POLL_WATCHERS_MAX);
+    let registration = service.calls.cores.change_notifier().register(
+        keyspace,
+        all,
+        WatchSelection::Prefix(bytes::Bytes::new()),
+        CACHE_POLL_WATCHERS_MAX,
+    );
     if let (Ok(groups), Some(registration)) = (groups, registration) {
         // A new registration reports all shards as changed, so discard that initial set.
         drop(registration.take_changed());

@@ -75,7 +75,7 @@ impl KvService {
             .calls
             .cores
             .change_notifier()
-            .register(keyspace, shards.clone(), WATCHERS_MAX)
+            .register(keyspace, shards.clone(), selection.clone(), WATCHERS_MAX)
             .ok_or_else(|| ApiError::too_many_watchers(WATCHERS_MAX))?;
         let groups = self.serving_groups(&catalog, keyspace, &shards)?;
         let mut source = ChangeSource::new(self.clone(), authorized, forward);
