@@ -86,6 +86,9 @@ pub(crate) const REDIS_BATCH_FOLLOWERS_MAX: usize = 63;
 /// for other requests.
 pub(crate) const REDIS_SCRIPTS_MAX: usize = 4;
 
+/// Maximum heap of a Lua VM that is kept for the next script, against whose budget its garbage counts.
+pub(crate) const REDIS_KEPT_VM_BYTES_MAX: usize = 2 << 20;
+
 /// Maximum number of Lua scripts that wait for a free script thread. Additional scripts would time
 /// out before they start.
 pub(crate) const REDIS_SCRIPTS_WAITING_MAX: usize = 1024;

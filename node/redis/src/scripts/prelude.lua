@@ -1,5 +1,6 @@
 -- Builds the global names of a script from Lua's libraries and the node's functions: those of Redis, and no others.
-local names, internals, keys, arguments = ...
+-- Returns a function that creates the globals of one run.
+local names, internals = ...
 
 local error, pcall, rawget, select, type = error, pcall, rawget, select, type
 local describe, check_pattern, arguments_max = internals.describe, internals.check_pattern, internals.arguments_max
@@ -80,6 +81,7 @@ function names.unpack(list, first, last)
 end
 table.unpack = names.unpack
 
+local clone, freeze = table.clone, table.freeze
 for _, name in { "move", "create", "find", "clone", "freeze", "isfrozen" } do
     table[name] = nil
 end
@@ -99,9 +101,13 @@ local function unwrapped(is_done, ...)
 end
 function names.pcall(...) return unwrapped(pcall(...)) end
 
-names.KEYS, names.ARGV, names._G = keys, arguments, names
+-- Later scripts, of any user, share everything that a script can reach apart from its table of globals.
+for _, library in names do
+    if type(library) == "table" then freeze(library) end
+end
+freeze(getmetatable(""))
 
-return setmetatable(names, {
+local guards = freeze({
     __index = function(_, name)
         error("Script attempted to access nonexistent global variable '" .. tostring(name) .. "'", 2)
     end,
@@ -109,3 +115,9 @@ return setmetatable(names, {
         error("Attempt to modify a readonly table: global variable '" .. tostring(name) .. "'", 2)
     end,
 })
+
+return function(keys, arguments)
+    local globals = clone(names)
+    globals.KEYS, globals.ARGV, globals._G = keys, arguments, globals
+    return setmetatable(globals, guards)
+end

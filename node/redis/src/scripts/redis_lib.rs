@@ -12,7 +12,6 @@ use meridian_core::limits::VALUE_SIZE_BYTES_MAX;
 use meridian_node_server::redis_state::script_files::script_name;
 use mlua::{Lua, LuaString, MultiValue, Table, Value, Variadic};
 
-use super::random::LuaRandom;
 use super::run_state::ScriptRun;
 use super::{bit_lib, json, lua_values, msgpack, pattern_limits, struct_lib};
 use crate::commands::{self, CommandArgs, CommandHandler, LocalCommand, StandaloneCommand};
@@ -118,14 +117,14 @@ pub(super) fn libraries(lua: &Lua, run: &Rc<ScriptRun>) -> mlua::Result<Table> {
 
 /// Returns the functions and limits that only `prelude.lua`, which sets up a script's sandbox, can
 /// access.
-pub(super) fn internals(lua: &Lua, run: &Rc<ScriptRun>, seed: i32) -> mlua::Result<Table> {
+pub(super) fn internals(lua: &Lua, run: &Rc<ScriptRun>) -> mlua::Result<Table> {
     let internals = lua.create_table()?;
     internals.raw_set("arguments_max", REDIS_SCRIPT_ARGUMENTS_MAX)?;
     internals.raw_set(
         "check_pattern",
         lua.create_function(pattern_limits::check_match_cost)?,
     )?;
-    let run = Rc::clone(run);
+    let (run, generator, seeded) = (Rc::clone(run), Rc::clone(run), Rc::clone(run));
     let describe = move |lua: &Lua, error: Value| {
         let Value::Error(error) = error else {
             return Ok(error);
@@ -137,13 +136,10 @@ pub(super) fn internals(lua: &Lua, run: &Rc<ScriptRun>, seed: i32) -> mlua::Resu
             .map(Value::String)
     };
     internals.raw_set("describe", lua.create_function(describe)?)?;
-    let random = Rc::new(LuaRandom::default());
-    random.seed(seed.into());
-    let generator = Rc::clone(&random);
-    let draw = move |_: &Lua, bounds: Variadic<f64>| generator.draw(&bounds);
+    let draw = move |_: &Lua, bounds: Variadic<f64>| generator.random.draw(&bounds);
     internals.raw_set("random", lua.create_function(draw)?)?;
     let reseed = move |_: &Lua, seed: f64| {
-        random.seed(lua_values::truncate_to_i64(seed));
+        seeded.random.seed(lua_values::truncate_to_i64(seed));
         Ok(())
     };
     internals.raw_set("randomseed", lua.create_function(reseed)?)?;
@@ -197,7 +193,7 @@ impl ScriptRun {
         let mut overlay = self.overlay.borrow_mut();
         match spec.handler {
             CommandHandler::Data(_, run) => {
-                if self.is_read_only && !commands::is_read_only(spec.name.as_bytes()) {
+                if self.is_read_only.get() && !commands::is_read_only(spec.name.as_bytes()) {
                     return Err(error(
                         "Write commands are not allowed from read-only scripts",
                     ));

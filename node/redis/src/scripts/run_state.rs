@@ -8,6 +8,8 @@ use meridian_core::limits::TRANSACTION_BYTES_MAX;
 use meridian_node_server::limits::REDIS_SCRIPT_MEMORY_MAX;
 use mlua::{Lua, LuaString};
 
+use super::ScriptCall;
+use super::random::LuaRandom;
 use crate::limits::{
     REDIS_SCRIPT_STEPS_MAX, REDIS_SCRIPT_TIME_MAX, REDIS_SPECULATION_FACTOR,
     REDIS_SPECULATION_KEYS_MAX, REDIS_SPECULATION_TIME,
@@ -16,11 +18,12 @@ use crate::overlay::TxnOverlay;
 use crate::protocol::errors;
 use crate::protocol::reply::Reply;
 
-/// The state and the limits of one run of a script.
+/// The state and the limits of a VM's current run of a script.
 #[derive(Debug)]
 pub(super) struct ScriptRun {
     pub(super) overlay: RefCell<TxnOverlay>,
-    pub(super) is_read_only: bool,
+    pub(super) is_read_only: Cell<bool>,
+    pub(super) random: LuaRandom,
     /// Whether the script has selected RESP3 with `redis.setresp`, which changes how values such as
     /// null are converted.
     pub(super) is_resp3: Cell<bool>,
@@ -29,7 +32,7 @@ pub(super) struct ScriptRun {
     pub(super) unsupported: RefCell<Option<String>>,
     /// The error of the last command that failed.
     pub(super) command_error: RefCell<Option<String>>,
-    started_at: Instant,
+    started_at: Cell<Instant>,
     deadline: Cell<Instant>,
     steps: Cell<u64>,
     /// The number of commands that ran before the first access to a key that has not been read.
@@ -40,19 +43,52 @@ pub(super) struct ScriptRun {
 }
 
 impl ScriptRun {
-    pub(super) fn new(overlay: TxnOverlay, is_read_only: bool, deadline: Instant) -> Self {
+    pub(super) fn new() -> Self {
         Self {
-            overlay: RefCell::new(overlay),
-            is_read_only,
+            overlay: RefCell::default(),
+            is_read_only: Cell::new(true),
+            random: LuaRandom::default(),
             is_resp3: Cell::new(false),
             unsupported: RefCell::new(None),
             command_error: RefCell::new(None),
-            started_at: Instant::now(),
-            deadline: Cell::new(deadline),
+            started_at: Cell::new(Instant::now()),
+            deadline: Cell::new(Instant::now()),
             steps: Cell::new(0),
             real_commands: Cell::new(0),
             abort_reason: RefCell::new(None),
         }
+    }
+
+    /// Starts a run of `call`. The pattern is complete, so that no field can keep the state of the previous run.
+    pub(super) fn begin(&self, call: &ScriptCall, keys: TxnOverlay, until: Instant) {
+        let Self {
+            overlay,
+            is_read_only,
+            random,
+            is_resp3,
+            unsupported,
+            command_error,
+            started_at,
+            deadline,
+            steps,
+            real_commands,
+            abort_reason,
+        } = self;
+        overlay.replace(keys);
+        is_read_only.set(call.is_read_only());
+        random.seed(call.seed.into());
+        is_resp3.set(false);
+        unsupported.take();
+        command_error.take();
+        started_at.set(Instant::now());
+        deadline.set(until);
+        steps.set(0);
+        real_commands.set(0);
+        abort_reason.take();
+    }
+
+    pub(super) fn is_aborted(&self) -> bool {
+        self.abort_reason.borrow().is_some()
     }
 
     /// Counts one execution step, and returns an error if the run has exceeded a limit or was
@@ -115,8 +151,8 @@ impl ScriptRun {
             self.abort(|| format!("the script wrote more than the limit of {limit} bytes"));
         }
         if overlay.unread_keys() > 0 {
-            let lookahead =
-                REDIS_SPECULATION_TIME.max(self.started_at.elapsed() * REDIS_SPECULATION_FACTOR);
+            let lookahead = REDIS_SPECULATION_TIME
+                .max(self.started_at.get().elapsed() * REDIS_SPECULATION_FACTOR);
             let lookahead_end = Instant::now() + lookahead;
             self.deadline.set(self.deadline.get().min(lookahead_end));
         } else {

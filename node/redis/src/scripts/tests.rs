@@ -536,3 +536,70 @@ fn libraries_match_redis_in_edge_cases() {
         ("return math.random(0)", "interval is empty"),
     ]);
 }
+
+/// Runs the scripts in order on one thread, and so in one VM if it is kept. Returns their replies.
+fn run_in_turn(texts: &[&str]) -> Vec<Reply> {
+    let run = |text: &&str| {
+        let deadline = Instant::now() + Duration::from_secs(10);
+        let (overlay, reply) = vm::run(&call(text, &["secret"]), TxnOverlay::default(), deadline);
+        overlay.abort_error.unwrap_or(reply)
+    };
+    std::thread::scope(|scope| {
+        let thread = std::thread::Builder::new().stack_size(STACK_BYTES);
+        let thread = thread.spawn_scoped(scope, || texts.iter().map(run).collect());
+        thread.unwrap().join().unwrap()
+    })
+}
+
+/// Visits every table that a script can reach. With `plant`, it tries to leave a mark in each. Otherwise it counts the marks.
+fn walk_tables(plant: bool) -> String {
+    format!(
+        "local seen, marks = {{}}, 0
+        local function walk(value)
+            if type(getmetatable(value)) == 'table' then walk(getmetatable(value)) end
+            if type(value) ~= 'table' or seen[value] then return end
+            seen[value] = true
+            for _, member in pairs(value) do walk(member) end
+            if rawget(value, 'mark') or rawget(value, 1) == 'mark' then marks = marks + 1 end
+            if {plant} then
+                pcall(rawset, value, 'mark', true)
+                pcall(table.insert, value, 1, 'mark')
+                pcall(setmetatable, value, {{mark = true}})
+            end
+        end
+        for _, root in ipairs({{_G, '', 0, true, walk, cjson.null, coroutine.create(walk)}}) do walk(root) end
+        return marks"
+    )
+}
+
+#[test]
+fn script_leaves_nothing_in_any_table_for_the_next() {
+    let replies = run_in_turn(&[&walk_tables(true), &walk_tables(false)]);
+    assert_eq!(replies, [Reply::Number(0), Reply::Number(0)]);
+}
+
+#[test]
+fn script_inherits_neither_settings_nor_failures() {
+    let probe = "return {math.random(1000000), type(redis.call), tostring(redis.call('get', 'n'))}";
+    for earlier in [
+        "math.randomseed(7) redis.setresp(3)",
+        "redis = nil",
+        "redis.call('nope')",
+        "local t = {} for i = 1, 1e6 do t[i] = i end",
+        "while true do end",
+    ] {
+        assert_eq!(
+            run_in_turn(&[earlier, probe])[1..],
+            run_in_turn(&[probe]),
+            "{earlier}"
+        );
+    }
+}
+
+#[test]
+fn library_cannot_be_changed() {
+    expect_error(&[
+        ("string.upper = nil", "readonly"),
+        ("redis.call = nil", "readonly"),
+    ]);
+}

@@ -1,11 +1,11 @@
 //! Runs scripts on dedicated threads, a few at a time. A script is rejected immediately if too many
 //! others are already waiting.
 
-use std::sync::Arc;
-use std::thread::Builder;
+use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
-use tokio::sync::{Semaphore, oneshot};
+use tokio::runtime::{Builder, Runtime};
+use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use crate::limits::{REDIS_SCRIPT_TIME_MAX, REDIS_SCRIPTS_MAX, REDIS_SCRIPTS_WAITING_MAX};
@@ -18,6 +18,14 @@ const GRACE_PERIOD: Duration = Duration::from_millis(500);
 /// The stack size of a script thread. It is large because Lua limits the call depth, but not the
 /// stack space that the calls use.
 pub(super) const STACK_BYTES: usize = 16 << 20;
+
+/// A runtime of which only the pool of blocking threads is used. It keeps an idle thread, and so its VM, for a few seconds.
+static THREADS: LazyLock<std::io::Result<Runtime>> = LazyLock::new(|| {
+    Builder::new_current_thread()
+        .thread_name("script")
+        .thread_stack_size(STACK_BYTES)
+        .build()
+});
 
 /// Limits the number of scripts that are running, and the number that are waiting to run.
 #[derive(Debug)]
@@ -36,7 +44,7 @@ impl Default for ScriptPool {
 }
 
 impl ScriptPool {
-    /// Waits up to `time_left` until another script may run, then runs `work` on a new thread.
+    /// Waits up to `time_left` until another script may run, then runs `work` on a script thread.
     /// `work` must finish by the deadline that is passed to it.
     pub(crate) async fn run<T: Send + 'static>(
         &self,
@@ -50,18 +58,13 @@ impl ScriptPool {
         let Ok(Ok(permit)) = permit else {
             return Err(unavailable("too many scripts are running on this node"));
         };
-        let (done, running) = oneshot::channel();
-        let work = move || {
-            let result = work(Instant::now() + REDIS_SCRIPT_TIME_MAX);
-            drop(permit);
-            // The send fails only if the caller has already stopped waiting.
-            let _is_dropped = done.send(result).is_err();
-        };
-        let thread = Builder::new().name("script".to_owned());
-        let thread = thread.stack_size(STACK_BYTES).spawn(work);
-        thread.map_err(|error| {
+        let threads = THREADS.as_ref().map_err(|error| {
             unavailable(&format!("cannot start a thread for the script: {error}"))
         })?;
+        let running = threads.spawn_blocking(move || {
+            let _permit = permit;
+            work(Instant::now() + REDIS_SCRIPT_TIME_MAX)
+        });
         match timeout(REDIS_SCRIPT_TIME_MAX + GRACE_PERIOD, running).await {
             Ok(Ok(done)) => Ok(done),
             Ok(Err(_panicked)) => Err(unavailable("internal error while running the script")),
