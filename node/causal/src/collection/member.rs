@@ -65,6 +65,15 @@ impl StoredMember {
         })
     }
 
+    /// Returns the member with this sort key, if the key says everything about it. It does for a short member of a set.
+    pub fn from_sort_key(kind: CollectionKind, key: &Bytes) -> Option<Self> {
+        (kind == CollectionKind::Set && key.len() <= INLINE_BYTES_MAX).then(|| Self {
+            suffix: key.clone(),
+            value: key.clone(),
+            score: None,
+        })
+    }
+
     /// Returns the value of the field that stores this member in a collection of type `kind`.
     pub fn encode(&self, kind: CollectionKind) -> Bytes {
         let is_inline = kind != CollectionKind::List && self.suffix.len() <= INLINE_BYTES_MAX;

@@ -242,10 +242,11 @@ impl<S: MemberSource> Draft<S> {
 
     /// Returns the existing members with these sort keys.
     pub(super) fn load_all(&mut self, sort_keys: &[Bytes]) -> Result<Vec<StoredMember>, Error> {
-        sort_keys
-            .iter()
-            .map(|key| self.get(&self.suffix_of(key))?.ok_or_else(missing_member))
-            .collect()
+        let load = |key: &Bytes| match StoredMember::from_sort_key(self.kind, key) {
+            Some(member) => self.charge(0, member.value.len()).map(|()| member),
+            None => self.get(&self.suffix_of(key))?.ok_or_else(missing_member),
+        };
+        sort_keys.iter().map(load).collect()
     }
 
     pub(super) fn suffix_of(&self, sort_key: &Bytes) -> Bytes {

@@ -73,7 +73,7 @@ impl Applier<'_, '_, '_> {
                 replaced,
                 expires_at_ms: op.expires_at_ms,
             };
-            self.apply_map_write(&write, Some(op.op_id), None)?
+            self.apply_map_write(&write, state, Some(op.op_id), None)?
         } else {
             self.write_plain(op, replaced, state)?
         };

@@ -1,5 +1,5 @@
 //! A set-associative, write-through cache of recently written version records (the stored siblings
-//! of a key).
+//! of a key) and pages of member indexes.
 //!
 //! Every write of a key first reads its record, and a record that has been flushed to disk must be
 //! looked up in several SST files. The cache keeps the records that each turn writes, up to its
@@ -13,14 +13,17 @@
 //!   shards.
 //! * The cache never exceeds its configured size.
 
+use std::cell::RefCell;
+
 use az::SaturatingAs;
 use bytes::Bytes;
+use meridian_causal::{Subkey, SubkeyKind};
 use meridian_storage::{
     Batch, Op, PartialRecord, PartialScanCallback, Read, ScanCallback, StorageError,
 };
 
 use crate::limits::{CACHED_RECORD_BYTES_MAX, RECORD_CACHE_SLOT_BYTES};
-use crate::store::keys::RecordKind;
+use crate::store::keys::{RecordKind, VersionKey};
 
 /// The cache's associativity: the number of slots in a set. A key can be cached only in the slots
 /// of one set.
@@ -83,11 +86,13 @@ impl RecordCache {
         }
         for op in batch {
             match op {
-                Op::Put { key, value } if is_version_key(key) => self.put(key, value),
-                Op::Delete { key } | Op::PutPartial { key, .. } if is_version_key(key) => {
+                Op::Put { key, value } if is_cached_kind(key) => self.put(key, value),
+                Op::Delete { key } | Op::PutPartial { key, .. } if is_cached_kind(key) => {
                     self.remove(key);
                 }
-                Op::DeleteRange { from, to } if overlaps_versions(from, to) => self.clear(),
+                Op::DeleteRange { from, to } if overlaps_cached_kinds(from, to) => {
+                    self.remove_range(from, to);
+                }
                 Op::Put { .. }
                 | Op::PutPartial { .. }
                 | Op::Delete { .. }
@@ -142,8 +147,21 @@ impl RecordCache {
         }
     }
 
-    fn clear(&mut self) {
-        *self = Self::with_capacity(self.bytes_max.saturating_as::<u64>());
+    fn remove_range(&mut self, from: &[u8], to: &[u8]) {
+        let is_within = |entry: &mut CachedRecord| {
+            entry
+                .bytes
+                .get(..entry.key_len())
+                .is_some_and(|key| (from..to).contains(&key))
+        };
+        for entry in self
+            .sets
+            .iter_mut()
+            .flatten()
+            .filter_map(|slot| slot.take_if(is_within))
+        {
+            self.bytes = self.bytes.strict_sub(entry.bytes.len());
+        }
     }
 
     /// Evicts entire sets, starting at the eviction cursor, until `entry_bytes` more bytes fit.
@@ -212,13 +230,25 @@ fn free_way(set: &[CacheSlot; WAYS]) -> Option<usize> {
     set.iter().position(Option::is_none)
 }
 
-fn is_version_key(key: &[u8]) -> bool {
-    key.first() == Some(&(RecordKind::Version as u8))
+const CACHED_KINDS: [u8; 2] = [RecordKind::Version as u8, RecordKind::MemberIndex as u8];
+
+fn is_cached_kind(key: &[u8]) -> bool {
+    key.first().is_some_and(|kind| CACHED_KINDS.contains(kind))
 }
 
-fn overlaps_versions(from: &[u8], to: &[u8]) -> bool {
-    let first = RecordKind::Version as u8;
-    from < &[first + 1][..] && to > &[first][..]
+fn overlaps_cached_kinds(from: &[u8], to: &[u8]) -> bool {
+    CACHED_KINDS
+        .into_iter()
+        .any(|kind| from < &[kind + 1][..] && to > &[kind][..])
+}
+
+fn is_expiry_subkey(store_key: &[u8]) -> bool {
+    let is_version = store_key.first() == Some(&(RecordKind::Version as u8));
+    let name = is_version
+        .then(|| VersionKey::user_key(store_key).ok())
+        .flatten();
+    name.and_then(Subkey::parse)
+        .is_some_and(|subkey| subkey.kind == SubkeyKind::Expiry)
 }
 
 /// Hashes a key. The function is fixed, so that simulations are reproducible. It does not resist
@@ -238,22 +268,42 @@ fn hash_key(key: &[u8]) -> u64 {
 pub(crate) struct CachedReader<'a> {
     engine: &'a dyn Read,
     cache: &'a RecordCache,
+    /// The last expiry time of a map that the engine did not have. Each write of a member asks for it several times.
+    absent: RefCell<Vec<u8>>,
 }
 
 impl<'a> CachedReader<'a> {
     /// Creates a reader. `cache` must have been updated with every batch that this core has written
     /// to `engine`.
     pub(crate) fn new(engine: &'a dyn Read, cache: &'a RecordCache) -> Self {
-        Self { engine, cache }
+        Self {
+            engine,
+            cache,
+            absent: RefCell::default(),
+        }
     }
 }
 
 impl CachedReader<'_> {
     fn cached(&self, key: &[u8]) -> Option<Bytes> {
-        let version_key = Some(key).filter(|key| is_version_key(key));
-        version_key
-            .and_then(|key| self.cache.get(key))
-            .map(Bytes::copy_from_slice)
+        let key = Some(key).filter(|key| is_cached_kind(key))?;
+        self.cache.get(key).map(Bytes::copy_from_slice)
+    }
+
+    fn read_missed<T>(
+        &self,
+        key: &[u8],
+        read: impl FnOnce() -> Result<Option<T>, StorageError>,
+    ) -> Result<Option<T>, StorageError> {
+        if !key.is_empty() && *self.absent.borrow() == key {
+            return Ok(None);
+        }
+
+        let found = read()?;
+        if found.is_none() && is_expiry_subkey(key) {
+            key.clone_into(&mut self.absent.borrow_mut());
+        }
+        Ok(found)
     }
 }
 
@@ -261,14 +311,14 @@ impl Read for CachedReader<'_> {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
         match self.cached(key) {
             Some(record) => Ok(Some(record)),
-            None => self.engine.get(key),
+            None => self.read_missed(key, || self.engine.get(key)),
         }
     }
 
     fn get_partial(&self, key: &[u8]) -> Result<Option<PartialRecord>, StorageError> {
         match self.cached(key) {
             Some(record) => Ok(Some(PartialRecord::intact(record))),
-            None => self.engine.get_partial(key),
+            None => self.read_missed(key, || self.engine.get_partial(key)),
         }
     }
 
@@ -407,7 +457,7 @@ mod tests {
     }
 
     #[test]
-    fn range_delete_clears_the_cache_only_if_it_covers_versions() {
+    fn range_delete_removes_only_the_records_that_it_covers() {
         let mut cache = RecordCache::with_capacity(1 << 20);
         apply_changes(&mut cache, &[TestBatchOp::Put(1, 3, 0)]);
         let mut trim = Batch::new();

@@ -150,16 +150,18 @@ impl Applier<'_, '_, '_> {
     /// The key must not be locked by a transaction.
     pub(in crate::shard) fn load_and_expire(&mut self, key: &Bytes) -> Result<LoadedKey, Error> {
         let state = self.load_and_expire_record(key)?;
-        if state.subkeys.is_none() {
+        if !state
+            .subkeys
+            .is_some_and(crate::store::keys::SubkeySummary::may_have_expiry)
+        {
             return Ok(state);
         }
-        self.load_and_expire_record(
-            &Subkey {
-                key,
-                kind: SubkeyKind::Expiry,
-            }
-            .name(),
-        )?;
+
+        let kind = SubkeyKind::Expiry;
+        let expiry = self.load_and_expire_record(&Subkey { key, kind }.name())?;
+        if expiry.record.is_none() {
+            return Ok(state);
+        }
         self.load_key(key)
     }
 

@@ -11,6 +11,11 @@ use crate::shard::records::versions::adjust_total;
 use crate::store::keys::{SubkeySummary, VersionKey};
 
 impl SubkeySummary {
+    /// Returns `false` if every record of the map is a visible field, so that none is its expiry time.
+    pub(in crate::shard) const fn may_have_expiry(self) -> bool {
+        self.is_recounting || self.records != self.fields
+    }
+
     /// Adjusts the totals for a field that changes between `sets`, which have no cleared versions.
     /// Returns whether the field is now visible, if that has changed.
     pub(super) fn apply_field_change(

@@ -68,15 +68,19 @@ struct EffectTags {
 impl Applier<'_, '_, '_> {
     /// Applies a write that involves a map, after `plan_map_write` has checked it. If other writes
     /// have arrived since that check and the write can no longer be applied, it changes nothing.
+    /// `state` is the key's current record.
     pub(in crate::shard) fn apply_map_write(
         &mut self,
         write: &IntentWrite,
+        mut state: LoadedKey,
         op_id: Option<OpId>,
         transaction: Option<TransactionTag>,
     ) -> Result<WriteResult, Error> {
         let (key, origin) = (&write.key, EffectTags { op_id, transaction });
-        self.delete_expired_fields(key)?;
-        let state = self.load_key(key)?;
+        if state.subkeys.is_some_and(|subkeys| subkeys.cutoff_ms > 0) {
+            self.delete_expired_fields(key)?;
+            state = self.load_key(key)?;
+        }
         let replaces_own = state
             .set
             .siblings()
@@ -95,18 +99,20 @@ impl Applier<'_, '_, '_> {
                 number: None,
             });
         }
-        self.apply_edits(
-            self.replaced_subkey_edits(write, &state)?,
-            origin.transaction,
-        )?;
-        if let Some(change) = write.content.fields() {
-            self.apply_edits(
-                Vec::from_iter(replaces_own.then(|| parent_key_edit(write, Content::Tombstone))),
-                origin.transaction,
-            )?;
-            return self.write_fields(write, change, origin);
+        let mut edits = self.replaced_subkey_edits(write, &state)?;
+        let change = write.content.fields();
+        edits.extend(
+            (change.is_some() && replaces_own).then(|| parent_key_edit(write, Content::Tombstone)),
+        );
+        if !edits.is_empty() {
+            self.apply_edits(edits, origin.transaction)?;
+            state = self.load_key(key)?;
         }
-        let has_fields = SubkeySummary::has_visible_fields(self.load_key(key)?.subkeys);
+        if let Some(change) = change {
+            return self.write_fields(write, &state, change, origin);
+        }
+
+        let has_fields = SubkeySummary::has_visible_fields(state.subkeys);
         let result = self.apply_edit(parent_key_edit(write, write.content.clone()), origin)?;
         // The writer has not seen the remaining fields, so the returned context must not cover
         // them.
@@ -240,11 +246,11 @@ impl Applier<'_, '_, '_> {
     fn write_fields(
         &mut self,
         write: &IntentWrite,
+        parent: &LoadedKey,
         change: &MapChange,
         origin: EffectTags,
     ) -> Result<WriteResult, Error> {
         let key = &write.key;
-        let parent = self.load_key(key)?;
         // During a recount the number of fields is unknown, so the map must not count as new or as emptied.
         let old_count = parent.subkeys.map_or(0, |subkeys| {
             if subkeys.is_recounting {
@@ -263,7 +269,7 @@ impl Applier<'_, '_, '_> {
             if matches!(change, FieldChange::Add(_)) && !clears.is_empty() {
                 self.remove_cleared(key, name, clears)?;
             }
-            let set = self.load_field(key, &parent, name)?;
+            let set = self.load_field(key, parent, name)?;
             let is_delete = *change == FieldChange::Delete;
             added += u64::from(!is_delete && !set.has_live());
             removed += u64::from(is_delete && set.has_live());

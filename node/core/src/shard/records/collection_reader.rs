@@ -191,19 +191,11 @@ impl CollectionReader<'_> {
     /// Returns a map without fields, or `None` if the whole map has expired.
     fn begin(&self) -> Result<Option<MapBuilder>, Error> {
         let mut map = MapBuilder::default();
-        let expiry = versions::load(
-            self.read,
-            self.prefix,
-            &Subkey {
-                key: self.key,
-                kind: SubkeyKind::Expiry,
-            }
-            .name(),
-        )?;
-        map.add_subkey(
-            SubkeyKind::Expiry,
-            &with_expiry_applied(expiry, self.expire_at_ms),
-        );
+        if self.summary.may_have_expiry() {
+            let (key, kind) = (self.key, SubkeyKind::Expiry);
+            let expiry = versions::load(self.read, self.prefix, &Subkey { key, kind }.name())?;
+            map.add_subkey(kind, &with_expiry_applied(expiry, self.expire_at_ms));
+        }
         map.add_context(&self.state.seen);
         Ok((map.cutoff_ms() <= self.state.started_ms).then_some(map))
     }

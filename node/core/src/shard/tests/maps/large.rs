@@ -111,7 +111,7 @@ fn reads_do_not_visit_other_fields_or_deleted_ones() {
             zone.field_count(),
             visits
         ),
-        (1, FIELDS as u64, 4)
+        (1, FIELDS as u64, 3)
     );
     zone.change_all(0..FIELDS - 1, &FieldChange::Delete);
     let (set, visits) = zone.read(None);

@@ -359,7 +359,8 @@ impl Applier<'_, '_, '_> {
                 write.replaced.join(&state.set.numeric_context());
             }
             if state.involves_subkeys(&write.content) {
-                let result = self.apply_map_write(&write, None, Some(tag))?;
+                let state = self.load_key(&write.key)?;
+                let result = self.apply_map_write(&write, state, None, Some(tag))?;
                 written.push((result.dot, result.context));
                 continue;
             }
