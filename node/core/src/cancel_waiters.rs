@@ -101,6 +101,7 @@ impl Core {
             self.tracker.respond(origin, Err(Error::Poisoned));
         }
         self.tracker.take_internal_responses();
+        self.get_rounds.cancel_all(&mut self.tracker.out.gets);
     }
 
     /// Removes and returns the waiting requests that are kept outside the core's table of waiters:

@@ -313,6 +313,8 @@ pub struct InjectedBugs {
     pub counter_ttl_stays_local: BugSwitch,
     /// Changing the TTL of a plain value writes that value again.
     pub ttl_change_rewrites: BugSwitch,
+    /// Gets are served under their shard's previous carrier, which was issued before they arrived.
+    pub early_carrier: BugSwitch,
     /// A read that was released before its replica is erased runs on the erased state.
     pub read_after_erase: BugSwitch,
     /// A leader rejects a retried write without checking whether its op id was applied.

@@ -35,6 +35,7 @@ use crate::mirror::Mirrors;
 use crate::node_context::NodeContext;
 use crate::pulses::PulseTable;
 use crate::quorum_recovery::participant::RecoveryParticipant;
+use crate::reads::get_rounds::GetRounds;
 use crate::reads::levels::MultiZoneReads;
 use crate::replica::Replica;
 use crate::replica::groups::Groups;
@@ -69,6 +70,7 @@ pub struct Core {
     /// The queues of the clients that contend for a key.
     pub(crate) reservations: Reservations,
     pub(crate) zone_reads: MultiZoneReads,
+    pub(crate) get_rounds: GetRounds,
     /// The Raft snapshots that followers are fetching from this core.
     pub(crate) snapshots: SnapshotSenders,
     /// The groups that wait for a background read or load.
@@ -143,6 +145,7 @@ impl Core {
             rng,
             groups: Groups::default(),
             zone_reads: MultiZoneReads::default(),
+            get_rounds: GetRounds::default(),
             send_batcher: SendBatcher::default(),
             commit_notices: PendingCommitNotices::default(),
             record_cache,
@@ -238,6 +241,7 @@ impl Core {
                     );
                 }
             }
+            Input::Gets { id, keyspace, gets } => self.queue_gets(id, keyspace, gets),
             Input::ReadFinished { read, result } => self.finish_read(*read, *result),
             Input::Catalog(catalog) => self.adopt_catalog(catalog),
             Input::StoreValidity(validity) => self.update_store_validity(validity),

@@ -168,6 +168,19 @@ pub const BACKLOG_AGE_MS: u64 = 1_000;
 /// when all zones are under the same load.
 pub const MERGE_BYTES_PER_WRITE_BYTE: usize = 4;
 
+/// How long gets wait for the read that carries them, before they are sent one by one. It is well below
+/// [`TOMBSTONE_RETENTION_MS_MIN`], so that a key which is deleted meanwhile still has a stamp.
+pub const CARRIER_MS_MAX: u64 = 250;
+
+/// How long they then wait for a follower to apply what its leader has. One that takes longer is lagging.
+pub const CARRIER_CATCH_UP_MS_MAX: u64 = 20;
+
+/// The size above which a value ends a batch of gets. The memory of larger responses is counted for each request.
+pub const CARRIED_VALUE_BYTES_MAX: usize = 4 << 10;
+
+/// A key that expires within this time needs a read of its own, so that only its leader's clock decides.
+pub const CARRIED_EXPIRY_MARGIN_MS: u64 = 2_000;
+
 /// Maximum combined size of a key and its record in the record cache. A larger record would evict
 /// many others. This covers the values below the value log's threshold of 4 KiB.
 pub const CACHED_RECORD_BYTES_MAX: usize = 4_608;

@@ -38,6 +38,8 @@ impl Core {
         self.flush_due_replication();
         self.send_commit_notices();
         self.send_finished_reads();
+        self.send_carriers();
+        self.serve_confirmed_gets();
         let result = self.build_turn();
         self.drain_internal_responses();
         self.members.relay_outgoing(&self.node, &mut self.tracker);
@@ -231,6 +233,7 @@ impl Core {
         self.send_all_internal(calls);
         self.join_cluster();
         self.drain_internal_responses();
+        self.serve_confirmed_gets();
         self.members.relay_outgoing(&self.node, &mut self.tracker);
     }
 
@@ -331,6 +334,7 @@ impl Core {
             .due_ns()
             .into_iter()
             .chain(self.commit_notices.due_ns())
+            .chain(self.get_rounds.due_ns())
             .chain(is_reading.then(|| self.node.now.after_ms(BACKGROUND_READ_POLL_MS)));
         due.min().filter(|_| !self.poisoned)
     }

@@ -16,6 +16,7 @@ use crate::api::read_levels::{ReadMetadata, ShardSession};
 use crate::api::request::{DriverRequest, Query, ReadLevel, ReadResult, Response};
 use crate::api::request_wait::RequestWait;
 use crate::api::restart_reason::RestartReason;
+use crate::api::round_gets::{RoundGet, RoundValue};
 use crate::api::store_validity::StoreValidity;
 use crate::catalog::Catalog;
 use crate::catalog::feature_level::VersionAnnouncement;
@@ -43,6 +44,16 @@ pub enum Input {
         deadline_ns: u64,
         /// The request.
         request: DriverRequest,
+    },
+    /// Linearizable gets for shards of this core. They are answered in [`Outputs::gets`] within
+    /// [`CARRIER_MS_MAX`](crate::limits::CARRIER_MS_MAX) and a tick.
+    Gets {
+        /// The id that the driver has assigned to the batch.
+        id: RequestId,
+        /// The keyspace.
+        keyspace: KeyspaceId,
+        /// The gets.
+        gets: Vec<RoundGet>,
     },
     /// The driver has executed a released read that failed, or that another node had forwarded. The core
     /// responds to it, after a failure with another replica's result if possible.
@@ -90,6 +101,8 @@ pub struct Outputs {
     /// Reads that the server or simulator may now serve with [`serve`](crate::reads::serve), from
     /// the storage engine's current state or a later one.
     pub reads: Vec<ReleasedRead>,
+    /// The results of each [`Input::Gets`]. A get without a result must be sent as a request, which also reports any error.
+    pub gets: Vec<(RequestId, Vec<Option<RoundValue>>)>,
     /// Range reads that other nodes have forwarded. The driver executes them on another thread, and passes
     /// their results to [`Input::ReadFinished`].
     pub peer_reads: Vec<ReleasedRead>,

@@ -40,6 +40,7 @@ pub mod request;
 pub(crate) mod request_origin;
 pub mod request_wait;
 pub mod restart_reason;
+pub mod round_gets;
 pub mod store_validity;
 pub mod stored_reads;
 pub mod traffic_class;

@@ -24,9 +24,18 @@ pub fn omitted_length(value: &[u8]) -> Option<usize> {
     length.parse().ok()
 }
 
-pub(super) fn read(reader: LogicalKeyReader<'_>, key: &[u8]) -> Result<ReadResult, Error> {
+/// Returns the stamp and the metadata of a key.
+pub(crate) fn load(
+    reader: LogicalKeyReader<'_>,
+    key: &[u8],
+) -> Result<(Option<u64>, SiblingSet), Error> {
     let (stamp, mut set) = reader.load_stamped_without_values(key, Some(&FieldSelection::NONE))?;
     summarize(&mut set);
+    Ok((stamp, set))
+}
+
+pub(super) fn read(reader: LogicalKeyReader<'_>, key: &[u8]) -> Result<ReadResult, Error> {
+    let (stamp, set) = load(reader, key)?;
     Ok(ReadResult::StampedKey {
         set,
         stamp,

@@ -4,7 +4,8 @@
 //! of the engine is then valid for it.
 //!
 //! The query functions never wait or forward, and each call reads a single shard. `levels`
-//! implements the read levels that have to wait, and `merge_scan_pages` combines the pages of a
+//! implements the read levels that have to wait, `get_rounds` serves batches of gets,
+//! and `merge_scan_pages` combines the pages of a
 //! keyspace's shards.
 
 pub(crate) mod backup_delta;
@@ -14,6 +15,7 @@ mod feed_cursors;
 pub mod feed_position;
 mod feed_states;
 mod field_conflicts;
+pub(crate) mod get_rounds;
 mod history;
 mod key_count;
 pub(crate) mod levels;

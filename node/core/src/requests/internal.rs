@@ -366,9 +366,16 @@ impl Core {
         }
     }
 
+    fn on_carrier_response(&mut self, number: u64, result: &Result<Response, Error>) {
+        let answers = &mut self.tracker.out.gets;
+        self.get_rounds
+            .receive_carrier(&self.node, number, result, answers);
+    }
+
     fn on_internal_response(&mut self, wait: InternalWait, result: Result<Response, Error>) {
         match wait {
             InternalWait::Commit(wait) => self.handle_commit_step(wait, result),
+            InternalWait::Carrier(number) => self.on_carrier_response(number, &result),
             InternalWait::DecisionAck { anchor, id, shard } => {
                 self.with_group(anchor, |replica, _, _| {
                     let (decisions, proposer) = (

@@ -125,6 +125,8 @@ pub(crate) enum InternalWait {
     Handover(GroupId, Box<HandoverRequest>),
     /// A page of the history that the given group inherits in such an alter.
     Inheritance(GroupId),
+    /// The read with this number in `reads::get_rounds`.
+    Carrier(u64),
     /// The response to a call that the mirroring of a keyspace requires.
     Mirror {
         keyspace: KeyspaceId,

@@ -301,6 +301,7 @@ impl WaitReason {
                 | InternalWait::ZoneRead(_)
                 | InternalWait::Handover(..)
                 | InternalWait::Inheritance(_)
+                | InternalWait::Carrier(_)
                 | InternalWait::Mirror { .. },
             ) => Error::DeadlineExceeded {
                 effect: EffectStatus::None,

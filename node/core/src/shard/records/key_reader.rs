@@ -7,6 +7,7 @@
 
 use std::ops::ControlFlow;
 
+use bytes::Bytes;
 use meridian_causal::{
     MapBuilder, SUBKEY_PREFIX, SUBKEY_RANGE_END, SiblingSet, Subkey, SubkeyKind, subkey_prefix,
 };
@@ -102,6 +103,39 @@ impl<'r> LogicalKeyReader<'r> {
             Some(header.index),
             self.with_map(own, (&store_key, &record), selection)?,
         ))
+    }
+
+    /// Like [`LogicalKeyReader::load_stamped`], but a map may look as if it had only the fields `names`. That takes a
+    /// lookup for each, instead of a scan of a small map.
+    pub(crate) fn load_only_fields(
+        self,
+        key: &[u8],
+        names: &[Bytes],
+    ) -> Result<(Option<u64>, SiblingSet), Error> {
+        let store_key = VersionKey::encode(self.prefix, key);
+        let Some(record) = self.read.get(&store_key)? else {
+            return Ok((None, SiblingSet::new()));
+        };
+        let (header, own) = VersionKey::decode_record(&store_key, &record)?;
+        let summary = VersionKey::subkey_summary(&store_key, &record)?;
+        let is_simple =
+            !own.has_live() && VersionKey::collection_state(&store_key, &record)?.is_none();
+        let Some(summary) = summary.filter(|_| is_simple) else {
+            let selection = FieldSelection::Named(names.to_vec());
+            let set = self.with_map(own, (&store_key, &record), Some(&selection))?;
+            return Ok((Some(header.index), set));
+        };
+
+        let mut map = MapBuilder::default();
+        let expiry = summary.may_have_expiry().then_some(SubkeyKind::Expiry);
+        for kind in expiry
+            .into_iter()
+            .chain(names.iter().map(|name| SubkeyKind::Field(name)))
+        {
+            let set = versions::load(self.read, self.prefix, &Subkey { key, kind }.name())?;
+            map.add_subkey(kind, &with_expiry_applied(set, self.expire_at_ms));
+        }
+        Ok((Some(header.index), map.finish(own)))
     }
 
     /// Like [`LogicalKeyReader::load_stamped`], but does not read large values, and returns
