@@ -155,6 +155,9 @@ struct CommonArgs {
     /// Whether the faults may end early, after one has struck at a mark: by-seed, always or never.
     #[arg(long, default_value = "by-seed")]
     early_end: ScenarioToggle,
+    /// Whether the nodes serve linearizable gets by the round: by-seed, always or never.
+    #[arg(long, default_value = "by-seed")]
+    get_rounds: ScenarioToggle,
     /// The kind of run. `witness` and `disaster` use a sync keyspace, whatever --mode is.
     #[arg(long, value_enum, default_value_t)]
     scenario: ScenarioKind,
@@ -256,6 +259,7 @@ impl CommonArgs {
             wan: self.wan,
             steady: self.steady,
             early_end: self.early_end,
+            get_rounds: self.get_rounds,
             kind: self.scenario,
             injected_bugs,
         }

@@ -20,6 +20,8 @@ pub enum InjectedBug {
     ForgetLocks,
     /// Reads ignore the locks of prepared transactions.
     ReadThroughPrepared,
+    /// Gets are served under a carrier that was issued before they arrived.
+    EarlyCarrier,
     /// Session reads ignore the session token in one shard.
     SessionIgnoresAShard,
     /// A replica ignores one remote zone when it computes its staleness.
@@ -275,6 +277,7 @@ impl InjectedBug {
             Self::DecideBeforeDurable => &mut bugs.decide_before_durable,
             Self::ForgetLocks => &mut bugs.forget_locks_at_restart,
             Self::ReadThroughPrepared => &mut bugs.read_through_prepared,
+            Self::EarlyCarrier => &mut bugs.early_carrier,
             Self::SessionIgnoresAShard => &mut bugs.session_ignores_a_shard,
             Self::AgeIgnoresAZone => &mut bugs.staleness_ignores_a_zone,
             Self::CommitInOneZone => &mut bugs.commit_in_one_zone,

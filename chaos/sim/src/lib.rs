@@ -42,6 +42,7 @@ pub mod operator_plan;
 pub mod parallel_seeds;
 pub mod replication_lag;
 pub mod rng;
+mod round_gets;
 pub mod run;
 pub mod scale;
 pub mod scenario;

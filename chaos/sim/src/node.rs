@@ -35,6 +35,7 @@ use crate::cluster_clock::SimClusterClock;
 use crate::disk::SimDisk;
 use crate::hardware_clock::NodeClock;
 use crate::rng::{RandomDraws, RngStreams};
+use crate::round_gets::RoundGets;
 use crate::scenario::{DiskProfile, Scenario, Topology};
 use crate::violation::{CheckerResult, Violation};
 
@@ -62,6 +63,7 @@ pub enum NextCoreStep {
 struct RunningCore {
     core: Core,
     inbox: Vec<Input>,
+    gets: RoundGets,
     pending_write: Option<PendingSyncedWrite>,
     in_turn: bool,
     /// Whether a wakeup is already scheduled for the time that the core requested.
@@ -121,6 +123,7 @@ pub struct SimNode {
     spare: Option<(SimDisk, Vec<Observation>)>,
     has_stale_disk: bool,
     disk_profile: DiskProfile,
+    has_get_rounds: bool,
     disk_rng: SmallRng,
     crash_rng: SmallRng,
     entropy_rng: SmallRng,
@@ -274,6 +277,7 @@ impl SimNode {
             spare: None,
             has_stale_disk: false,
             disk_profile: scenario.disk,
+            has_get_rounds: scenario.has_get_rounds,
             disk_rng: streams.stream("disk", index),
             crash_rng: streams.stream("crash", index),
             entropy_rng: streams.stream("entropy", index),
@@ -418,6 +422,7 @@ impl SimNode {
             self.slots.push(RunningCore {
                 core,
                 inbox: Vec::new(),
+                gets: RoundGets::default(),
                 pending_write: None,
                 in_turn: false,
                 has_wakeup: false,
@@ -548,13 +553,23 @@ impl SimNode {
         if !slot.in_turn {
             slot.core.set_clock_bounds(self.clock.bounds(virtual_ns));
             slot.core.set_op_id_stamp(self.clock.stamp_ms(virtual_ns));
+            for input in std::mem::take(&mut slot.gets.unserved) {
+                slot.core.step(now, input, out);
+            }
             for input in slot.inbox.drain(..) {
+                let input = if self.has_get_rounds {
+                    slot.gets.convert(input)
+                } else {
+                    input
+                };
                 slot.core.step(now, input, out);
             }
             slot.in_turn = true;
         }
         let before = out.observations.len();
-        let Some(turn) = slot.core.turn(now, out) else {
+        let turn = slot.core.turn(now, out);
+        slot.gets.collect(out);
+        let Some(turn) = turn else {
             if slot.core.is_poisoned() {
                 // Nothing from this turn is written or sent.
                 out.observations.truncate(before);
@@ -562,7 +577,7 @@ impl SimNode {
                 return NextCoreStep::Stop;
             }
             slot.in_turn = false;
-            return if slot.inbox.is_empty() {
+            return if slot.inbox.is_empty() && slot.gets.unserved.is_empty() {
                 NextCoreStep::Idle
             } else {
                 NextCoreStep::Continue
@@ -616,6 +631,7 @@ impl SimNode {
         }
         out.observations.extend(applied);
         slot.core.on_batch_written(now, out);
+        slot.gets.collect(out);
         self.clock
             .observe_stamp(virtual_ns, slot.core.max_op_id_stamp_ms());
         NextCoreStep::Continue

@@ -57,6 +57,8 @@ const MIXED_VERSIONS_SHARE: f64 = 0.3;
 const WIPE_STREAM: u64 = 28;
 /// The fraction of seeds in which clients have caches.
 const CACHES_SHARE: f64 = 0.2;
+/// The fraction of seeds in which gets are served by the round.
+const GET_ROUNDS_SHARE: f64 = 0.4;
 /// The fraction of seeds in which value log files (which store large values) are corrupted.
 const CORRUPTION_SHARE: f64 = 0.3;
 /// The minimum bytes of recent writes that each shard retains for watchers, in a run with client
@@ -157,6 +159,8 @@ pub struct Scenario {
     /// Whether each zone has clients, one per shard, that cache their reads until they receive an
     /// invalidation.
     pub has_caches: bool,
+    /// Whether the nodes serve linearizable gets by the round.
+    pub has_get_rounds: bool,
     /// Whether bytes in value log files are flipped, on one node at a time.
     pub has_corruption: bool,
     /// Whether the faults and setting changes of `world::wan_faults` occur.
@@ -391,6 +395,11 @@ impl Scenario {
                 .resolve(streams.stream("scenario.backups", 0).chance(BACKUPS_SHARE))
                 .then_some(BACKUP_PAUSE_NS),
             has_caches,
+            has_get_rounds: options.get_rounds.resolve(
+                streams
+                    .stream("scenario.get_rounds", 0)
+                    .chance(GET_ROUNDS_SHARE),
+            ),
             has_corruption: options.corruption.resolve(
                 streams
                     .stream("scenario.corruption", 0)

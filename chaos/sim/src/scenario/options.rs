@@ -40,6 +40,8 @@ pub struct RunOptions {
     pub steady: ScenarioToggle,
     /// Whether the faults may end after one of them has struck at a mark.
     pub early_end: ScenarioToggle,
+    /// Whether the nodes serve linearizable gets by the round.
+    pub get_rounds: ScenarioToggle,
     /// The kind of run.
     pub kind: ScenarioKind,
     /// The deliberate bugs that are enabled on every node, to verify that the checkers detect them.
@@ -65,6 +67,7 @@ impl RunOptions {
             wan: ScenarioToggle::Never,
             steady: ScenarioToggle::Never,
             early_end: ScenarioToggle::Never,
+            get_rounds: ScenarioToggle::Never,
             kind: ScenarioKind::Ordinary,
             injected_bugs: InjectedBugs::default(),
         }

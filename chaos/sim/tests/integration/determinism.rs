@@ -33,6 +33,7 @@ fn record_trace(seed: u64, alters: ScenarioToggle, topology: Topology) -> Vec<u8
         wan: ScenarioToggle::BySeed,
         steady: ScenarioToggle::Never,
         early_end: ScenarioToggle::Never,
+        get_rounds: ScenarioToggle::BySeed,
         kind: ScenarioKind::Ordinary,
         seed,
         seconds: 12,

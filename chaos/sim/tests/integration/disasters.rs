@@ -37,6 +37,7 @@ fn run_seed(
         wan: ScenarioToggle::BySeed,
         steady: ScenarioToggle::Never,
         early_end: ScenarioToggle::Never,
+        get_rounds: ScenarioToggle::Never,
         kind,
         injected_bugs: bug.map(InjectedBug::switches).unwrap_or_default(),
     };

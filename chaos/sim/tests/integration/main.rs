@@ -18,6 +18,7 @@ mod disasters;
 mod disk_full;
 mod disk_replacement;
 mod feed;
+mod get_rounds;
 mod guarantees;
 mod idle;
 mod lying_disks;

@@ -31,6 +31,7 @@ fn run_seed(
         wan: Never,
         steady: ScenarioToggle::Never,
         early_end: ScenarioToggle::Never,
+        get_rounds: ScenarioToggle::Never,
         kind: ScenarioKind::Collections,
         injected_bugs: bug.map(InjectedBug::switches).unwrap_or_default(),
     };
