@@ -265,6 +265,9 @@ pub(crate) const WATCH_PAGE_BYTES: usize = 256 << 10;
 /// history within seconds, and a client that reconnects must not be behind it.
 pub(crate) const WATCH_ADVANCE_INTERVAL: Duration = Duration::from_secs(1);
 
+/// The number of gets per shard from which a call's batch is served by the round. Each shard's carrier costs one read.
+pub(crate) const ROUND_GETS_PER_SHARD_MIN: usize = 3;
+
 /// The time and the size of a shard's changes to other keys after which a watcher reads past them. Both are far below what
 /// a history retains.
 pub(crate) const WATCH_SKIPPED_TIME_MAX: Duration = Duration::from_millis(500);

@@ -40,6 +40,40 @@ impl RequestScope<'_> {
         self.get_all_response(key, set, level, meta)
     }
 
+    /// Returns the content and the expiry time of the version that a read of `set` returns, which is deleted if the key does not
+    /// exist. Returns `None` if the read needs a whole response.
+    pub(crate) fn bare_version(&self, set: &SiblingSet) -> Option<kv::Sibling> {
+        let set = self.conflict_policy().read(set);
+        match set.versions_by(SiblingDedup::Content).as_slice() {
+            _ if !set.has_live() => Some(kv::Sibling {
+                deleted: true,
+                ..kv::Sibling::default()
+            }),
+            [version] if !set.has_oversized_map() => {
+                Some(self.content_to_wire(version, version.newest()?))
+            }
+            _ => None,
+        }
+    }
+
+    fn content_to_wire(
+        &self,
+        version: &GroupedVersion<'_>,
+        newest: &meridian_causal::Sibling,
+    ) -> kv::Sibling {
+        kv::Sibling {
+            value: super::maps::describe_oversized(&newest.content)
+                .or_else(|| version.value())
+                .unwrap_or_default(),
+            count: version.is_counter(),
+            map: self.map_to_wire(&newest.content),
+            collection: super::members::collection_to_wire(&newest.content),
+            deleted: !version.is_live(),
+            expires_at_ms: version.expires_at_ms().unwrap_or(0),
+            ..kv::Sibling::default()
+        }
+    }
+
     /// Returns the keyspace's conflict policy, which determines the siblings that reads return.
     pub(crate) fn conflict_policy(&self) -> ConflictPolicy {
         self.catalog.conflict_policy(self.keyspace)
@@ -176,15 +210,8 @@ impl RequestScope<'_> {
         let dots: Vec<Dot> = version.dots().collect();
         let first = dots.first().copied()?;
         let written_at_ms = newest.written_at.wall_ms();
-        let expires_at_ms = version.expires_at_ms().unwrap_or(0);
+        let content = self.content_to_wire(version, newest);
         Some(kv::Sibling {
-            value: super::maps::describe_oversized(&newest.content)
-                .or_else(|| version.value())
-                .unwrap_or_default(),
-            count: version.is_counter(),
-            map: self.map_to_wire(&newest.content),
-            collection: super::members::collection_to_wire(&newest.content),
-            deleted: !version.is_live(),
             dot: Some(self.dot_to_wire(first)),
             zone: self.zone_name(first.zone()),
             written_at_ms,
@@ -195,9 +222,8 @@ impl RequestScope<'_> {
             } else {
                 Vec::new()
             },
-            held_by: Vec::new(),
-            expires_at_ms,
-            expires_in_ms: expires_at_ms.saturating_sub(self.times.wall_ms),
+            expires_in_ms: content.expires_at_ms.saturating_sub(self.times.wall_ms),
+            ..content
         })
     }
 

@@ -351,6 +351,28 @@ impl CoreClient {
         });
     }
 
+    /// Like [`Self::record_response`], for a get that has had no ticket.
+    pub(crate) fn record_served_get(
+        &self,
+        keyspace: KeyspaceId,
+        shard: ShardId,
+        (started, latency): (Instant, Duration),
+    ) {
+        self.successes.record(keyspace, shard);
+        self.metrics.record_request(RequestKind::Get, "ok", latency);
+        self.record_attempt(&Attempt {
+            keyspace,
+            shard,
+            kind: RequestKind::Get,
+            key: &[],
+            op_id: None,
+            started,
+            latency,
+            time_left: Duration::ZERO,
+            outcome: AttemptOutcome::Served,
+        });
+    }
+
     /// Records a request that was rejected before it reached a core thread, in the metrics and in the
     /// last hour's statistics that the web console displays.
     pub(crate) fn record_rejection(

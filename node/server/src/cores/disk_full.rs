@@ -72,6 +72,11 @@ impl CoreThread {
                         self.fail_request(ticket, error);
                     }
                 }
+                Ok(InboxItem::Gets(batch)) => {
+                    self.depth
+                        .requests
+                        .fetch_sub(batch.gets.len(), Ordering::Relaxed);
+                }
                 Ok(InboxItem::ReadFailed(failed)) => self.fail_request(failed.ticket, failed.error),
                 // Its snapshot would keep deleted data on the disk.
                 Ok(InboxItem::PeerRead(..)) => self.peer_reads -= 1,
@@ -92,6 +97,7 @@ impl CoreThread {
                 Err(RecvTimeoutError::Timeout) => break,
             }
         }
+        self.pending_gets.clear();
         self.expire_pending();
         LoopControl::Continue
     }

@@ -29,7 +29,10 @@ use thiserror::Error as ThisError;
 
 use super::heartbeat_replay::{LastHeartbeats, ThreadCpuTime, replay_during_long_turns};
 use super::response_queue::ResponseTicket;
-use super::{CoreContext, CoreSubmission, Cores, FailedRead, Inbox, InboxDepth, InboxItem};
+use super::{
+    CoreContext, CoreSubmission, Cores, FailedRead, GetBatch, GetsReply, Inbox, InboxDepth,
+    InboxItem,
+};
 use crate::limits::{TURN_BYTES_MAX, TURN_INPUTS_MAX};
 use crate::links::Links;
 use crate::support::log_limiter::LogLimiter;
@@ -76,6 +79,7 @@ pub(super) struct CoreThread {
     pub(super) out: Outputs,
     /// Boxed, because every removal from the tree shifts its neighbours.
     pub(super) pending: BTreeMap<u64, Box<ResponseTicket>>,
+    pub(super) pending_gets: BTreeMap<u64, GetsReply>,
     /// The number of range reads for other nodes whose results have not returned.
     pub(super) peer_reads: usize,
     /// Work that arrived during a disk-full stall and must be processed afterwards.
@@ -198,6 +202,7 @@ fn open(
         runtime: tokio::runtime::Handle::current(),
         out: Outputs::default(),
         pending: BTreeMap::new(),
+        pending_gets: BTreeMap::new(),
         peer_reads: 0,
         deferred: Vec::new(),
         damage_log: LogLimiter::default(),
@@ -344,6 +349,7 @@ impl CoreThread {
         let now = self.context.cluster.clock.now();
         match work {
             InboxItem::Requests(submissions) => Some(self.step_requests(now, submissions)),
+            InboxItem::Gets(batch) => Some(self.step_gets(now, batch)),
             InboxItem::Peer {
                 from,
                 messages,
@@ -448,6 +454,25 @@ impl CoreThread {
             );
         }
         TurnInputSize { inputs, bytes }
+    }
+
+    fn step_gets(
+        &mut self,
+        now: Now,
+        GetBatch {
+            keyspace,
+            gets,
+            reply,
+        }: GetBatch,
+    ) -> TurnInputSize {
+        let (id, inputs) = (RequestId(self.next_id), gets.len());
+        self.next_id += 1;
+        self.depth.requests.fetch_sub(inputs, Ordering::Relaxed);
+
+        self.pending_gets.insert(id.0, reply);
+        self.core
+            .step(now, Input::Gets { id, keyspace, gets }, &mut self.out);
+        TurnInputSize { inputs, bytes: 0 }
     }
 
     /// Runs up to `TURNS_MAX` turns of the event loop. Each turn writes the core's pending changes

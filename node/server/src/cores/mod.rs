@@ -10,12 +10,14 @@
 //!
 //! `event_loop` contains the loop that each thread runs, `output_dispatch` dispatches a core's
 //! outputs, `response_queue` collects responses, and `local_messages` passes messages between the
-//! cores of this node. `heartbeat_replay` keeps a long turn from causing elections.
+//! cores of this node. `heartbeat_replay` keeps a long turn from causing elections. `get_batches` submits
+//! gets that need no ticket.
 
 pub(crate) mod change_notifier;
 mod context;
 mod disk_full;
 mod event_loop;
+mod get_batches;
 mod heartbeat_replay;
 mod local_messages;
 mod output_dispatch;
@@ -35,10 +37,11 @@ use meridian_core::api::message_size::transaction_size;
 use meridian_core::api::node_condition::NodeCondition;
 use meridian_core::api::peer_message::PeerMessage;
 use meridian_core::api::request::{DriverRequest, Request, ShardRequest};
+use meridian_core::api::round_gets::{RoundGet, RoundValue};
 use meridian_core::api::store_validity::{StoreRejection, StoreValidity};
 use meridian_core::catalog::Catalog;
 use meridian_core::catalog::feature_level::VersionAnnouncement;
-use meridian_core::ids::{NodeId, ShardId};
+use meridian_core::ids::{KeyspaceId, NodeId, ShardId};
 
 use crate::limits::{CORE_REQUESTS_MAX, TURN_BYTES_MAX};
 
@@ -78,10 +81,21 @@ fn value_bytes(request: &Request) -> usize {
     }
 }
 
+type GetsReply = tokio::sync::oneshot::Sender<Vec<Option<RoundValue>>>;
+
+/// Gets for the shards of one core. Dropping it leaves them unserved.
+#[derive(Debug)]
+struct GetBatch {
+    keyspace: KeyspaceId,
+    gets: Vec<RoundGet>,
+    reply: GetsReply,
+}
+
 /// An item in a core thread's inbox.
 #[derive(Debug)]
 enum InboxItem {
     Requests(Vec<CoreSubmission>),
+    Gets(GetBatch),
     Peer {
         from: NodeId,
         messages: Vec<PeerMessage>,
@@ -373,6 +387,7 @@ fn unsent_requests(error: Option<SendError<InboxItem>>) -> Option<Vec<CoreSubmis
     match error?.0 {
         InboxItem::Requests(submissions) => Some(submissions),
         InboxItem::Peer { .. }
+        | InboxItem::Gets(_)
         | InboxItem::ReadFailed(_)
         | InboxItem::PeerRead(..)
         | InboxItem::Catalog(_)

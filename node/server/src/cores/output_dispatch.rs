@@ -74,6 +74,7 @@ impl CoreThread {
         let Outputs {
             replies,
             reads,
+            gets,
             peer_reads,
             catalog,
             users,
@@ -124,6 +125,14 @@ impl CoreThread {
         }
         for released in reads {
             self.serve_read(&mut to_wake, released, now);
+        }
+        for (id, values) in gets {
+            // The caller may have stopped waiting.
+            drop(
+                self.pending_gets
+                    .remove(&id.0)
+                    .map(|reply| reply.send(values)),
+            );
         }
         for read in peer_reads {
             self.start_peer_read(read);

@@ -111,7 +111,7 @@ impl KvService {
         let (started, mut remaining) = (Instant::now(), timeout);
         for round in split_into_rounds(batch) {
             let submitted = round.len();
-            self.calls.cores.submit(round);
+            self.submit(&scope, round);
             self.calls
                 .for_each_response_batch(&replies, submitted, remaining, &mut encode)
                 .await;

@@ -2,7 +2,7 @@
 //!
 //! * `grpc_handlers` implements the service's trait and its unary RPCs, and `operate_stream`
 //!   implements the `Operate` stream. Both use `dispatch` to pass operations to the cores and to
-//!   encode the results.
+//!   encode the results. `round_gets` is their shortcut for batches of gets.
 //! * `scan` and `page_token` implement range scans, `transact` implements transactions and views,
 //!   and `lease` and `lease_acquire` implement leases.
 //! * `redis_support` and `key_count` have additional calls for the Redis front end, which uses the
@@ -16,6 +16,7 @@ mod lease_acquire;
 mod operate_stream;
 mod page_token;
 mod redis_support;
+pub(super) mod round_gets;
 pub(super) mod scan;
 mod transact;
 mod write_order;

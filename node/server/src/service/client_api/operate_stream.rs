@@ -229,7 +229,9 @@ impl KvService {
                 Err(error) => state.push_outcome(error_outcome(id, error)),
             }
         }
-        self.calls.cores.submit(batch);
+        if let Ok(scope) = &scope {
+            self.submit(scope, batch);
+        }
     }
 
     /// Removes the operations that exceed the user's rate limit, and rejects them.
