@@ -23,9 +23,20 @@ pub(crate) const REDIS_EXTRA_TIME_MAX: Duration = Duration::from_secs(15);
 /// five round trips, and needs time for a retry.
 pub(crate) const REDIS_ANSWER_ROUND_TRIPS: u32 = 12;
 
-/// Maximum number of commands of one Redis connection that are processed as a batch. Batches above
-/// a few dozen commands gain nothing, and their replies are buffered in memory.
-pub(crate) const REDIS_COMMANDS_MAX: usize = 64;
+/// Maximum number of commands of one Redis connection that are planned as a pipeline. More would save few rounds.
+pub(crate) const REDIS_COMMANDS_MAX: usize = 1024;
+
+/// Maximum number of a pipeline's reads of unknown size that run concurrently.
+pub(crate) const REDIS_CONCURRENT_READS_MAX: usize = 128;
+
+/// The size of a pipeline's unsent replies above which its commands run one at a time, each when the client has read the
+/// earlier replies.
+pub(crate) const REDIS_PIPELINE_BYTES_MAX: usize = 8 << 20;
+
+/// Maximum number of keys that a round of a pipeline reads without a transaction, and of fields for each. A core reads them
+/// without interruption.
+pub(crate) const REDIS_BARE_KEYS_MAX: usize = 2048;
+pub(crate) const REDIS_BARE_FIELDS_MAX: usize = 64;
 
 /// Maximum total size of the replies buffered for one Redis client. Above it, the client's next
 /// commands wait.

@@ -92,6 +92,8 @@ mod redis_large_writes;
 #[cfg(test)]
 mod redis_limits;
 #[cfg(test)]
+mod redis_pipelines;
+#[cfg(test)]
 mod redis_pubsub;
 #[cfg(test)]
 mod redis_rejections;

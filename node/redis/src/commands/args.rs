@@ -45,7 +45,7 @@ pub(crate) enum KeySpec {
 }
 
 impl KeySpec {
-    pub(crate) fn extract(self, args: &[Bytes]) -> impl Iterator<Item = &Bytes> {
+    pub(crate) fn extract(self, args: &[Bytes]) -> impl Iterator<Item = &Bytes> + Clone {
         let counted = |index: usize| {
             let count = args.get(index).and_then(|count| parse_integer(count).ok());
             count.map_or(0, |count| usize::try_from(count).unwrap_or(0))

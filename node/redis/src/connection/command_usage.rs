@@ -69,6 +69,11 @@ impl RedisSession {
         Ok(Some(limit))
     }
 
+    pub(super) fn has_rate_limit(&self) -> bool {
+        let limits = &self.frontend.service.calls.usage.rate_limits;
+        limits.of(&self.principal).is_some()
+    }
+
     /// Returns the first keys of a command, or `None` if the usage reports leave it out.
     pub(super) fn reported_keys(&self, args: &[Bytes]) -> Option<Vec<Bytes>> {
         let name = args.first()?;

@@ -1,5 +1,5 @@
 //! The fast path for commands that map to a single operation of the store, as most commands in
-//! practice do. Many such commands are executed concurrently in one batch.
+//! practice do.
 //!
 //! The replies must be the same as those of the general implementations in `commands`. Tests
 //! compare the two.
@@ -264,12 +264,7 @@ impl ReplyFormat {
             Err(error) => return self.error_to_reply(&error),
         };
         match (self, response) {
-            (Self::Value, WireResponse::Get(get)) => match StoredValue::from_response(get) {
-                StoredValue::Absent => Reply::Null,
-                StoredValue::Present(value) if !value.is_string() => errors::wrong_type(),
-                StoredValue::Present(value) => Reply::Bulk(value.bytes),
-                StoredValue::Conflict(versions) => errors::conflict(versions),
-            },
+            (Self::Value, WireResponse::Get(get)) => value_reply(StoredValue::from_response(get)),
             (
                 Self::Members(format),
                 WireResponse::Get(kv::GetResponse { results, .. })
@@ -305,6 +300,16 @@ impl ReplyFormat {
             (Self::FieldSum, "NOT_A_NUMBER") => errors::field_not_a_number(),
             _ => errors::from_service(error),
         }
+    }
+}
+
+/// Returns the reply of `GET`.
+pub(super) fn value_reply(stored: StoredValue) -> Reply {
+    match stored {
+        StoredValue::Absent => Reply::Null,
+        StoredValue::Present(value) if !value.is_string() => errors::wrong_type(),
+        StoredValue::Present(value) => Reply::Bulk(value.bytes),
+        StoredValue::Conflict(versions) => errors::conflict(versions),
     }
 }
 

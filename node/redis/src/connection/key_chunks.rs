@@ -26,12 +26,16 @@ const SPLITTABLE_COMMANDS: [(&str, bool); 5] = [
 /// `None` if the command cannot or need not be split.
 pub(super) fn split_into_chunks(name: &str, args: &[Bytes]) -> Option<Vec<Vec<Bytes>>> {
     let (command, keys) = args.split_first()?;
-    let is_splittable = SPLITTABLE_COMMANDS
-        .iter()
-        .any(|(splittable, _)| *splittable == name);
+
     let chunk = |keys: &[Bytes]| std::iter::once(command).chain(keys).cloned().collect();
-    (is_splittable && keys.len() > CHUNK_KEYS_MAX)
-        .then(|| keys.chunks(CHUNK_KEYS_MAX).map(chunk).collect())
+    needs_chunks(name, args).then(|| keys.chunks(CHUNK_KEYS_MAX).map(chunk).collect())
+}
+
+pub(super) fn needs_chunks(name: &str, args: &[Bytes]) -> bool {
+    args.len() > CHUNK_KEYS_MAX + 1
+        && SPLITTABLE_COMMANDS
+            .iter()
+            .any(|(splittable, _)| *splittable == name)
 }
 
 /// Combines the replies to the chunks of a split command into one reply, by summing integers and

@@ -10,7 +10,8 @@
 //! | module | responsibility |
 //! |---|---|
 //! | `session` | the state of the connection, and command dispatch |
-//! | `fast_path`, `fast_path_batch` | commands that map to one operation, and are executed in batches |
+//! | `pipeline` | executes data commands in rounds |
+//! | `fast_path` | commands that map to one operation |
 //! | `key_chunks` | splits commands with very many keys |
 //! | `blocked_pop`, `pop_waiting`, `range_removal` | commands that wait for an element; removals that need several writes |
 //! | `handshake_commands`, `standalone_commands` | commands that act on the connection or on an entire keyspace |
@@ -22,9 +23,9 @@ pub(super) mod blocked_pop;
 mod command_replies;
 mod command_usage;
 mod fast_path;
-mod fast_path_batch;
 mod handshake_commands;
 mod key_chunks;
+mod pipeline;
 mod pop_waiting;
 mod range_removal;
 pub(super) mod reply_queue;
@@ -140,6 +141,7 @@ impl CommandLoop<'_> {
         if self.session.remote.within_limit {
             self.wait_for_access_rules().await;
             while !self.session.replies.is_aborted() && self.process_input().await.is_continue() {}
+            Box::pin(self.session.abandon_pipeline()).await;
         } else {
             self.session
                 .send_reply(&Reply::error("ERR max number of clients reached"));
@@ -169,7 +171,7 @@ impl CommandLoop<'_> {
         }
         let http = commands.iter().position(ParsedCommand::is_http);
         commands.truncate(http.unwrap_or(commands.len()));
-        while !commands.is_empty() {
+        while !commands.is_empty() || self.session.pipeline.is_some() {
             self.wait_for_capacity().await?;
             let source = Arc::clone(&self.session.source);
             RequestSource::scope(Some(source), self.session.execute_next(&mut commands)).await?;
@@ -235,7 +237,7 @@ impl CommandLoop<'_> {
         }
     }
 
-    /// Parses the received commands, up to the limit for one batch. After a protocol error, the
+    /// Parses the received commands, up to the limit for one pipeline. After a protocol error, the
     /// commands before the error are still returned for execution.
     fn parse_commands(&mut self) -> (VecDeque<ParsedCommand>, Option<ProtocolError>) {
         // An unauthenticated client's commands are parsed one at a time, because each may log in

@@ -10,21 +10,19 @@ use bytes::Bytes;
 use meridian_core::limits::VALUE_SIZE_BYTES_MAX;
 use meridian_node_server::access::{Principal, RemoteInfo};
 use meridian_node_server::memory::BufferAccount;
-use meridian_node_server::service::ShardOp;
 use meridian_node_server::usage::RequestSource;
 
 use super::blocked_pop::BlockedPop;
 use super::command_usage::CommandSummary;
-use super::fast_path::FastPathCommand;
-use super::fast_path_batch::FastPathBatch;
+use super::key_chunks;
+use super::pipeline::Pipeline;
 use super::reply_queue::ReplyQueue;
-use super::{fast_path, key_chunks, range_removal};
 use crate::RedisFrontend;
+use crate::backend::KeyspaceClient;
 use crate::backend::awaited_writes::{AwaitedWrite, ConnectionWrites};
-use crate::backend::{KeyspaceClient, OpResult};
 use crate::commands::{
     self, BlockingPop, CommandArgs, CommandFn, CommandHandler, CommandSpec, KeySpec, LocalCommand,
-    MemberCommand, StandaloneCommand, parse_member_command,
+    StandaloneCommand,
 };
 use crate::introspection::client_list::ListedClient;
 use crate::introspection::server_commands;
@@ -61,9 +59,11 @@ pub(crate) struct RedisSession {
     pub(crate) listing: Arc<ListedClient>,
     /// The connection's subscriptions, or `None` if it has none.
     pub(crate) subscriptions: Option<SessionSubscriptions>,
-    /// The average size of the values that the last batch of pipelined commands read. The larger it
-    /// is, the fewer reads the next batch contains. The initial estimate assumes large values.
-    average_value_bytes: usize,
+    /// The commands that have been taken from the input and need further rounds.
+    pub(super) pipeline: Option<Pipeline>,
+    /// The average size of the replies to the last round's reads. The larger it is, the fewer reads the next round
+    /// contains. The initial estimate assumes large values.
+    pub(super) average_value_bytes: usize,
     /// Whether the client has sent `QUIT`.
     pub(super) has_quit: bool,
     /// A blocking pop that has been dispatched. The connection runs it, because it must notice a disconnect.
@@ -104,6 +104,7 @@ impl RedisSession {
             writes: ConnectionWrites::default(),
             replies,
             subscriptions: None,
+            pipeline: None,
             average_value_bytes: REDIS_REPLIES_BYTES_MAX / 2,
             has_quit: false,
             blocked: None,
@@ -141,9 +142,12 @@ impl RedisSession {
     }
 
     pub(super) fn record_writes_in(&mut self, databases: Range<usize>) {
+        self.writes.record(databases, &self.several_writes());
+    }
+
+    pub(super) fn several_writes(&self) -> AwaitedWrite {
         let stamp_ms = self.frontend.service.calls.cluster.clock.stamp_ms();
-        self.writes
-            .record(databases, &AwaitedWrite::Several { stamp_ms });
+        AwaitedWrite::Several { stamp_ms }
     }
 
     /// Returns the range that has only the selected database.
@@ -155,21 +159,26 @@ impl RedisSession {
         self.replies.push(reply, self.protocol);
     }
 
-    /// Executes the first of `commands`, together with any following commands that can share its
-    /// batch, and queues their replies. Returns `Break` if the client has sent `QUIT`.
+    /// Executes the next round of the pipeline, or else the first of `commands` and any that can be pipelined
+    /// with it. Returns `Break` if the client has sent `QUIT`.
     pub(super) async fn execute_next(
         &mut self,
         commands: &mut VecDeque<ParsedCommand>,
     ) -> ControlFlow<()> {
         let started = Instant::now();
+        if let Some(mut phases) = self.source.command() {
+            phases.clear();
+        }
+        if let Some(pipeline) = self.pipeline.take() {
+            self.run_round(pipeline, started).await;
+            return ControlFlow::Continue(());
+        }
+
         let name = commands
             .front()
             .and_then(|command| command.args.first().cloned())
             .unwrap_or_default();
         self.listing.begin_command(&name, started);
-        if let Some(mut phases) = self.source.command() {
-            phases.clear();
-        }
 
         let limit = match self.await_rate_limit(&name).await {
             Ok(limit) => limit,
@@ -185,18 +194,19 @@ impl RedisSession {
         let commands_max = limit
             .as_ref()
             .map_or(usize::MAX, |limit| 1 + limit.available());
-        let (batch, queued_write) = self.take_batch(commands, commands_max);
+        let pipeline = self.plan_pipeline(commands, commands_max).await;
+        let count = pipeline.as_ref().map_or(1, Pipeline::len);
         if let Some(limit) = limit {
-            limit.overdraw(batch.ops.len().saturating_sub(1));
+            limit.overdraw(count - 1);
         }
 
         self.frontend
             .commands_processed
-            .fetch_add(batch.ops.len().max(1), Ordering::Relaxed);
-        if !batch.ops.is_empty() {
-            self.execute_batch(batch, started).await;
+            .fetch_add(count, Ordering::Relaxed);
+        if let Some(pipeline) = pipeline {
+            self.run_round(pipeline, started).await;
         } else if let Some(command) = commands.pop_front() {
-            self.execute_command(command, queued_write, started).await;
+            self.execute_command(command, started).await;
             self.update_listing();
         }
         if self.has_quit {
@@ -206,83 +216,8 @@ impl RedisSession {
         }
     }
 
-    /// Takes the leading commands that are single operations. If they end at a write that must queue with
-    /// contended transactions, also returns its operation.
-    fn take_batch(
-        &self,
-        commands: &mut VecDeque<ParsedCommand>,
-        commands_max: usize,
-    ) -> (FastPathBatch, Option<FastPathCommand>) {
-        let mut batch = FastPathBatch::default();
-        if !self.is_authenticated() || self.queued.is_some() || self.is_in_subscriber_mode() {
-            return (batch, None);
-        }
-        let (backend, hot) = (self.backend(), &self.frontend.hot_keys);
-        let (now_ms, level) = (self.frontend.now_ms(), backend.mirror_read_level());
-        let has_marks = !hot.is_empty();
-        let must_queue = |op: &ShardOp| {
-            let written = op.key().filter(|_| has_marks && op.is_write());
-            written.is_some_and(|key| hot.queues_plain_writes(backend.keyspace, key))
-        };
-
-        let mut reads_left = (REDIS_REPLIES_BYTES_MAX / self.average_value_bytes.max(1)).max(1);
-        while reads_left > 0
-            && batch.ops.len() < commands_max
-            && let Some(command) = commands
-                .front()
-                .filter(|command| command.skipped_bytes == 0)
-            && let Some(fast) = fast_path::translate(&command.args, now_ms, level)
-            && !batch.conflicts_with(&fast.op)
-        {
-            if must_queue(&fast.op) {
-                return (batch, Some(fast));
-            }
-            reads_left -= usize::from(!fast.op.is_write());
-            let bytes = command.size_bytes();
-            let name = commands
-                .pop_front()
-                .and_then(|command| command.args.into_iter().next());
-            batch.push(name.unwrap_or_default(), bytes, fast);
-        }
-        (batch, None)
-    }
-
-    async fn execute_batch(&mut self, batch: FastPathBatch, started: Instant) {
-        let (mut writes, mut bytes) = (std::mem::take(&mut self.writes), 0);
-        let mut pending = batch.ops.iter().zip(&batch.formats).zip(&batch.names);
-        let on_result = |result: OpResult| {
-            let Some(((op, format), (name, command_bytes))) = pending.next() else {
-                return;
-            };
-            if let Some(write) = AwaitedWrite::from_result(op, &result) {
-                writes.record(self.selected(), &write);
-            }
-            let reply = format.to_reply(result);
-            if let Reply::Bulk(value) = &reply {
-                bytes += value.len();
-            }
-            let command = CommandSummary {
-                name,
-                keys: op.key().map(std::slice::from_ref).unwrap_or_default(),
-                bytes: *command_bytes,
-                started,
-            };
-            self.record_command(&command, &reply, self.send_command_reply(name, &reply));
-        };
-        self.backend().execute_each(&batch.ops, on_result).await;
-        let reads = batch.ops.iter().filter(|op| !op.is_write()).count();
-        self.average_value_bytes = bytes.checked_div(reads).unwrap_or(self.average_value_bytes);
-        self.writes = writes;
-    }
-
-    /// Executes `command` by its general implementation. `fallback` is the same command as a single
-    /// operation, which cannot conflict.
-    async fn execute_command(
-        &mut self,
-        command: ParsedCommand,
-        fallback: Option<FastPathCommand>,
-        started: Instant,
-    ) {
+    /// Executes a command that cannot be pipelined.
+    async fn execute_command(&mut self, command: ParsedCommand, started: Instant) {
         let name = command.args.first().cloned().unwrap_or_default();
         let (bytes, mut keys) = (command.size_bytes(), None);
         let result = match self.validate_command(&command) {
@@ -292,11 +227,6 @@ impl RedisSession {
             }
             Err(error) => Err(error),
         };
-        if let Some(fast) = fallback.filter(|_| result.as_ref().is_err_and(errors::is_contended)) {
-            let mut batch = FastPathBatch::default();
-            batch.push(name, bytes, fast);
-            return Box::pin(self.execute_batch(batch, started)).await;
-        }
 
         if let Some(queued) = &mut self.queued {
             queued.is_aborted |= result.is_err();
@@ -413,20 +343,7 @@ impl RedisSession {
             ));
             return Ok(None);
         }
-        if let Some(MemberCommand { mut ops, format }) =
-            parse_member_command(name, CommandArgs(&args), 0)?
-            && let Some(op) = ops.pop_if(|op| range_removal::is_range_removal(op))
-        {
-            self.record_writes();
-            let result = Box::pin(range_removal::remove_range(
-                &self.backend(),
-                CommandArgs(&args).key(),
-                op,
-            ))
-            .await;
-            let result = result.inspect_err(|error| self.writes.record_failure(error))?;
-            return Ok(Some(format.to_reply(vec![result])));
-        }
+
         self.queue_or_run(TxnStep::Data { args, keys, run })
             .await
             .map(Some)

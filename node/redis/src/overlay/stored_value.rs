@@ -71,7 +71,11 @@ pub(crate) enum StoredValue {
 
 impl StoredValue {
     pub(crate) fn from_response(get: kv::GetResponse) -> Self {
-        let live = get.siblings.into_iter();
+        Self::from_siblings(get.siblings)
+    }
+
+    pub(crate) fn from_siblings(siblings: impl IntoIterator<Item = kv::Sibling>) -> Self {
+        let live = siblings.into_iter();
         let mut live = live.filter(|sibling| !sibling.deleted);
         match (live.next(), live.count()) {
             (None, _) => Self::Absent,

@@ -8,11 +8,11 @@ use crate::protocol::reply::Reply;
 #[derive(Debug, Default)]
 pub(crate) struct TxnOutcome {
     /// The reply to each command, or `None` if a watched key has changed.
-    pub(super) replies: Option<Vec<Reply>>,
+    pub(crate) replies: Option<Vec<Reply>>,
     /// The messages that each command has published. The client's own node sends them, so that they stay
     /// in order with its other messages.
-    pub(super) published: Vec<Vec<Published>>,
-    pub(super) has_written: bool,
+    pub(crate) published: Vec<Vec<Published>>,
+    pub(crate) has_written: bool,
     /// Whether it has met other transactions on its keys.
     pub(super) was_contended: bool,
 }

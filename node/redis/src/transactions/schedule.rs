@@ -27,7 +27,7 @@ use crate::protocol::reply::{Reply, RespVersion};
 impl KeyspaceClient<'_> {
     /// Runs the transaction of a client of this node, whose replies are encoded for `protocol`. Starts again
     /// after a failure without effect that an alter or a split may have caused.
-    pub(super) async fn run_transaction(
+    pub(crate) async fn run_transaction(
         &self,
         steps: &Arc<[TxnStep]>,
         watched: &WatchedKeys,

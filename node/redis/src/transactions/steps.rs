@@ -31,7 +31,7 @@ pub(crate) enum TxnStep {
 
 impl TxnStep {
     /// Returns the step for `args`, if they are a well-formed data command.
-    pub(super) fn data(args: Vec<Bytes>) -> Option<Self> {
+    pub(crate) fn data(args: Vec<Bytes>) -> Option<Self> {
         let spec =
             commands::lookup(args.first()?).filter(|spec| spec.accepts_arg_count(args.len()))?;
         let CommandHandler::Data(keys, run) = spec.handler else {
@@ -65,6 +65,14 @@ impl TxnStep {
         data_keys.into_iter().flatten().chain(script_keys)
     }
 
+    /// Returns the name of a data command, as in the command table.
+    pub(crate) fn command_name(&self) -> Option<&'static str> {
+        match self {
+            Self::Data { args, .. } => Some(commands::lookup(args.first()?)?.name),
+            Self::Script(_) | Self::Precomputed(_) => None,
+        }
+    }
+
     pub(super) fn script_name(&self) -> Option<&str> {
         match self {
             Self::Script(call) => Some(call.name()),
@@ -72,7 +80,7 @@ impl TxnStep {
         }
     }
 
-    pub(super) const fn is_script(&self) -> bool {
+    pub(crate) const fn is_script(&self) -> bool {
         matches!(self, Self::Script(_))
     }
 
