@@ -50,5 +50,6 @@ if [[ $part != protocol ]]; then "$queue_tools/bin/python" -B chaos/e2e/redis/co
 for pipeline in 1 16; do
     redis-benchmark -h "$host" -p 7403 -t set,get,incr -n 5000 -P "$pipeline" --csv | tail -n +2 | grep -c '^"' | grep -qx 3
 done
+"$tools/bin/python" -B chaos/e2e/redis/pipelines.py "$work" "$work/redis.sock"
 echo "redis: the same replies as Redis, and cut-off zones count on"
 if [[ $part != protocol ]]; then echo "redis: the supported libraries run"; fi

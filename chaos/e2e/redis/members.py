@@ -201,17 +201,22 @@ def concurrent_writes_are_merged() -> None:
     kv("digest", "--wait", "30s")
 
 
-assert rejects_pop(ZONES[0], "--pops zone:us-east")
-assert subprocess.run(["kv", "keyspace", "alter", "default", "--pops", "us-east"], capture_output=True).returncode != 0
-kv("keyspace", "alter", "default", "--pops", "zone:us-east")
-expect("other zones name the popping zone", lambda: rejects_pop(ZONES[1], "only in zone us-east"))
-# The commands include float increments.
-kv("keyspace", "alter", "default", "--conflicts", "newest")
-for seed in range(SEEDS):
-    random_commands(seed)
-kv("keyspace", "alter", "default", "--conflicts", "siblings")
-files_and_backups()
-large_ranges_are_removed()
-blocked_clients_are_served_in_order()
-concurrent_writes_are_merged()
-print("sets, sorted sets and lists: ok")
+def main() -> None:
+    assert rejects_pop(ZONES[0], "--pops zone:us-east")
+    assert subprocess.run(["kv", "keyspace", "alter", "default", "--pops", "us-east"], capture_output=True).returncode != 0
+    kv("keyspace", "alter", "default", "--pops", "zone:us-east")
+    expect("other zones name the popping zone", lambda: rejects_pop(ZONES[1], "only in zone us-east"))
+    # The commands include float increments.
+    kv("keyspace", "alter", "default", "--conflicts", "newest")
+    for seed in range(SEEDS):
+        random_commands(seed)
+    kv("keyspace", "alter", "default", "--conflicts", "siblings")
+    files_and_backups()
+    large_ranges_are_removed()
+    blocked_clients_are_served_in_order()
+    concurrent_writes_are_merged()
+    print("sets, sorted sets and lists: ok")
+
+
+if __name__ == "__main__":
+    main()

@@ -117,10 +117,12 @@ class Server:
         self.stream = stream
         self.replies: BinaryIO = stream.makefile("rb")
 
-    def send(self, words: list[str]) -> None:
-        parts = [word.encode() for word in words]
-        bulks = [b"$%d\r\n%s\r\n" % (len(part), part) for part in parts]
-        self.stream.sendall(b"*%d\r\n%s" % (len(parts), b"".join(bulks)))
+    def send(self, *commands: list[str]) -> None:
+        lines = []
+        for words in commands:
+            parts = [word.encode() for word in words]
+            lines += [b"*%d\r\n" % len(parts), *(b"$%d\r\n%s\r\n" % (len(part), part) for part in parts)]
+        self.stream.sendall(b"".join(lines))
 
     def reply(self) -> object:
         line = self.replies.readline()
@@ -210,4 +212,5 @@ def main() -> None:
         play(seed, connect)
 
 
-main()
+if __name__ == "__main__":
+    main()
