@@ -178,6 +178,9 @@ pub const CARRIER_CATCH_UP_MS_MAX: u64 = 20;
 /// The size above which a value ends a batch of gets. The memory of larger responses is counted for each request.
 pub const CARRIED_VALUE_BYTES_MAX: usize = 4 << 10;
 
+/// Maximum number of records that one batch of gets reads. The core does nothing else meanwhile.
+pub const CARRIED_LOOKUPS_MAX: u64 = 4_096;
+
 /// A key that expires within this time needs a read of its own, so that only its leader's clock decides.
 pub const CARRIED_EXPIRY_MARGIN_MS: u64 = 2_000;
 

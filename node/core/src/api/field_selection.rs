@@ -30,12 +30,16 @@ impl FieldSelection {
 
     /// Returns whether the read takes only a few lookups.
     pub fn is_point_read(&self) -> bool {
-        let fields = match self {
+        self.lookups() <= POINT_READ_FIELDS_MAX as u64
+    }
+
+    /// Returns an upper bound on the number of fields that the read visits.
+    pub(crate) fn lookups(&self) -> u64 {
+        match self {
             Self::Named(names) => names.len() as u64,
             Self::Page { .. } => u64::MAX,
             Self::Members(ops) => ops.iter().map(members_visited).fold(0, u64::saturating_add),
-        };
-        fields <= POINT_READ_FIELDS_MAX as u64
+        }
     }
 
     /// Returns the total size of the names.

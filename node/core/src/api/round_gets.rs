@@ -22,6 +22,8 @@ pub enum KeyPart {
     Whole,
     /// No long value and no field, as in [`Query::Metadata`].
     Metadata,
+    /// No sibling. An unchanged stamp does not show that the key has not expired.
+    Stamp,
     /// At least the selected fields, as in [`Query::Fields`].
     Selected(FieldSelection),
     /// The fields with these sorted and distinct names. Nothing else of the result is meaningful, not even its context or
@@ -41,6 +43,15 @@ pub struct RoundValue {
 }
 
 impl RoundGet {
+    /// Returns the number of records that the get reads, apart from those of a small map.
+    pub(crate) fn lookups(&self) -> u64 {
+        match &self.part {
+            KeyPart::Whole | KeyPart::Metadata | KeyPart::Stamp => 1,
+            KeyPart::Selected(selection) => selection.lookups().saturating_add(1),
+            KeyPart::OnlyFields(names) => names.len() as u64 + 1,
+        }
+    }
+
     /// Returns the get that can replace `read`, if there is one.
     pub fn of(read: &Read) -> Option<Self> {
         let part = if let Query::Get { .. } | Query::StampedGet { .. } = read.query {

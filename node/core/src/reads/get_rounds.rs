@@ -9,6 +9,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use meridian_causal::SiblingSet;
 
 use crate::api::request::{Query, Read, ReadLevel, ReadResult, Response};
 use crate::api::round_gets::{KeyPart, RoundGet, RoundValue};
@@ -18,12 +19,14 @@ use crate::core::Core;
 use crate::error::Error;
 use crate::ids::{GroupId, KeyspaceId, RequestId};
 use crate::limits::{
-    CARRIED_EXPIRY_MARGIN_MS, CARRIED_VALUE_BYTES_MAX, CARRIER_CATCH_UP_MS_MAX, CARRIER_MS_MAX,
+    CARRIED_EXPIRY_MARGIN_MS, CARRIED_LOOKUPS_MAX, CARRIED_VALUE_BYTES_MAX,
+    CARRIER_CATCH_UP_MS_MAX, CARRIER_MS_MAX,
 };
 use crate::node_context::NodeContext;
 use crate::reads::metadata;
 use crate::shard::Shard;
 use crate::shard::records::key_reader::LogicalKeyReader;
+use crate::shard::records::versions::last_change_index;
 use crate::store::record_cache::CachedReader;
 use crate::tracker::wait_reason::InternalWait;
 use crate::tracker::{CallTarget, InternalCall};
@@ -50,7 +53,7 @@ struct Batch {
     values: Vec<Option<RoundValue>>,
     /// The number of gets that wait for a carrier or for their replica.
     waiting: usize,
-    has_large_value: bool,
+    lookups_left: u64,
 }
 
 /// Gets that wait for their replica to apply `index`.
@@ -143,18 +146,23 @@ impl GetRounds {
 
 impl Batch {
     fn read(&mut self, position: usize, reader: &CarriedReader<'_>) {
-        let get = self.gets.get(position).filter(|_| !self.has_large_value);
-        if let Some((value, slot)) = get
-            .and_then(|get| reader.read(get))
-            .zip(self.values.get_mut(position))
+        let get = self
+            .gets
+            .get(position)
+            .filter(|get| get.lookups() <= self.lookups_left);
+        let Some((get, slot)) = get.zip(self.values.get_mut(position)) else {
+            return;
+        };
+        self.lookups_left -= get.lookups();
+        *slot = reader.read(get);
+
+        let siblings = slot.iter().flat_map(|value| value.set.siblings());
+        if siblings
+            .map(|sibling| sibling.content.size_bytes())
+            .sum::<usize>()
+            > CARRIED_VALUE_BYTES_MAX
         {
-            let sizes = value
-                .set
-                .siblings()
-                .iter()
-                .map(|sibling| sibling.content.size_bytes());
-            self.has_large_value = sizes.sum::<usize>() > CARRIED_VALUE_BYTES_MAX;
-            *slot = (!self.has_large_value).then_some(value);
+            (*slot, self.lookups_left) = (None, 0);
         }
     }
 }
@@ -164,6 +172,8 @@ impl CarriedReader<'_> {
         let loaded = match part {
             KeyPart::Whole => self.keys.load_stamped(key, None),
             KeyPart::Metadata => metadata::load(self.keys, key),
+            KeyPart::Stamp => last_change_index(self.keys.read, self.keys.prefix, key)
+                .map(|stamp| (stamp, SiblingSet::new())),
             KeyPart::Selected(selection) => self.keys.load_stamped(key, Some(selection)),
             KeyPart::OnlyFields(names) => self.keys.load_only_fields(key, names),
         };
@@ -220,7 +230,7 @@ impl Core {
             gets,
             values,
             waiting,
-            has_large_value: false,
+            lookups_left: CARRIED_LOOKUPS_MAX,
         };
         self.get_rounds.batches.insert(id, batch);
     }

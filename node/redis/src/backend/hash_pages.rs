@@ -8,6 +8,7 @@ use meridian_proto::kv::v1::operation::Operation;
 use super::KeyspaceClient;
 use super::scan::KeyListing;
 use super::scan_cursors::{ScanCursors, ScanPosition};
+use crate::overlay::StoredValue;
 use crate::protocol::errors;
 use crate::protocol::floats::format_score;
 use crate::protocol::reply::Reply;
@@ -17,14 +18,14 @@ const PAGE_FIELDS_MIN: u32 = 1000;
 
 impl KeyspaceClient<'_> {
     /// Returns the page at `cursor` of the hash `key`, as alternating names and values. The values of
-    /// a set or a sorted set are its scores.
+    /// a set or a sorted set are its scores. Also returns the key without its contents.
     pub(crate) async fn hash_page(
         &self,
         key: &Bytes,
         cursor: u64,
         count: u32,
         cursors: &ScanCursors,
-    ) -> Result<KeyListing, Reply> {
+    ) -> Result<(KeyListing, StoredValue), Reply> {
         let is_own = |position: &ScanPosition| {
             position.keyspace == self.keyspace && position.hash.as_ref() == Some(key)
         };
@@ -52,12 +53,12 @@ impl KeyspaceClient<'_> {
             .execute_one(ShardOp::Client(Operation::Get(get)))
             .await
             .map_err(|error| errors::from_service(&error))?;
-        let WireResponse::Get(get) = response else {
+        let WireResponse::Get(mut get) = response else {
             return Err(errors::from_service(
                 &meridian_node_server::api_error::ApiError::unexpected_response().into_wire(),
             ));
         };
-        let (keys, next) = split_page(get);
+        let (keys, next) = take_page(&mut get);
         let next = next.map(|from| ScanPosition {
             keyspace: self.keyspace.to_owned(),
             hash: Some(key.clone()),
@@ -67,23 +68,30 @@ impl KeyspaceClient<'_> {
             },
             previous: Some(cursor).filter(|cursor| *cursor > 0),
         });
-        Ok(KeyListing {
-            keys,
-            cursor: next.map_or(0, |next| cursors.register(next)),
-        })
+        let cursor = next.map_or(0, |next| cursors.register(next));
+        Ok((KeyListing { keys, cursor }, StoredValue::from_response(get)))
     }
 }
 
-/// Returns the names and values on a page, and the position at which the next page starts.
-fn split_page(get: kv::GetResponse) -> (Vec<Bytes>, Option<Bytes>) {
-    let mut siblings = get.siblings.into_iter();
-    let found = siblings
-        .find(|sibling| sibling.map.is_some() || sibling.collection.is_some())
+/// Removes and returns the names and values on a page, with the position at which the next page starts.
+fn take_page(get: &mut kv::GetResponse) -> (Vec<Bytes>, Option<Bytes>) {
+    let map = get
+        .siblings
+        .iter_mut()
+        .find_map(|sibling| sibling.map.as_mut());
+    let map = map.map(std::mem::take).unwrap_or_default();
+    let collection = get
+        .siblings
+        .iter_mut()
+        .find_map(|sibling| sibling.collection.as_mut());
+    let typed = |collection: &kv::Collection| kv::Collection {
+        r#type: collection.r#type,
+        ..kv::Collection::default()
+    };
+    let collection = collection
+        .map(|found| std::mem::replace(found, typed(found)))
         .unwrap_or_default();
-    let (map, collection) = (
-        found.map.unwrap_or_default(),
-        found.collection.unwrap_or_default(),
-    );
+
     let fields = map
         .fields
         .into_iter()

@@ -61,7 +61,7 @@ pub(crate) struct RedisSession {
     pub(crate) subscriptions: Option<SessionSubscriptions>,
     /// The commands that have been taken from the input and need further rounds.
     pub(super) pipeline: Option<Pipeline>,
-    /// The average size of the replies to the last round's reads. The larger it is, the fewer reads the next round
+    /// The average size of the replies to the last round's reads, per key. The larger it is, the fewer reads the next round
     /// contains. The initial estimate assumes large values.
     pub(super) average_value_bytes: usize,
     /// Whether the client has sent `QUIT`.

@@ -307,16 +307,15 @@ impl OptimisticTransaction<'_> {
                 .await
         } else if !is_keyword(command.at(0), "scan") {
             match HashScanArgs::parse(command) {
-                Ok(scan) => {
-                    backend
-                        .hash_page(
-                            command.key(),
-                            scan.cursor,
-                            scan.count,
-                            &self.frontend.cursors,
-                        )
-                        .await
-                }
+                Ok(scan) => backend
+                    .hash_page(
+                        command.key(),
+                        scan.cursor,
+                        scan.count,
+                        &self.frontend.cursors,
+                    )
+                    .await
+                    .map(|(listing, _)| listing),
                 Err(error) => Err(error),
             }
         } else {

@@ -40,10 +40,9 @@ impl RequestScope<'_> {
         self.get_all_response(key, set, level, meta)
     }
 
-    /// Returns the content and the expiry time of the version that a read of `set` returns, which is deleted if the key does not
+    /// Returns the content and the expiry time of the only version of `set`, which is deleted if the key does not
     /// exist. Returns `None` if the read needs a whole response.
     pub(crate) fn bare_version(&self, set: &SiblingSet) -> Option<kv::Sibling> {
-        let set = self.conflict_policy().read(set);
         match set.versions_by(SiblingDedup::Content).as_slice() {
             _ if !set.has_live() => Some(kv::Sibling {
                 deleted: true,

@@ -45,7 +45,7 @@ use crate::reports::catch_up_progress::CatchUpReports;
 
 pub(crate) use client_api::dispatch::fresh_op_id;
 pub use client_api::dispatch::{ShardOp, WireResponse};
-pub use client_api::round_gets::BareValue;
+pub use client_api::round_gets::{BareContent, BareValue};
 pub use metered::Metered;
 pub use proxy::CallProxy;
 pub use rate_limited::rate_limited;

@@ -19,19 +19,18 @@ pub(crate) struct Pipeline {
 }
 
 pub(super) struct Command {
+    /// The name in the command table.
+    pub(super) name: &'static str,
+    pub(super) key_count: usize,
     pub(super) args: Vec<Bytes>,
     pub(super) size_bytes: usize,
     pub(super) work: Work,
     pub(super) place: Place,
 }
 
-#[expect(
-    clippy::large_enum_variant,
-    reason = "a box would cost every put an allocation"
-)]
 pub(super) enum Work {
     /// A single operation.
-    Write(FastPathCommand),
+    Write(Box<FastPathCommand>),
     RangeRemoval(Box<kv::MemberOp>, MemberFormat),
     Read(KeySpec, CommandFn),
     Transaction(TxnStep),
@@ -42,8 +41,9 @@ pub(super) enum Work {
 }
 
 impl Command {
-    pub(super) fn name(&self) -> &[u8] {
-        self.args.first().map_or(&[], |name| name)
+    /// Returns the number of values that a read is expected to return.
+    pub(super) fn weight(&self) -> usize {
+        self.key_count.max(1)
     }
 
     pub(super) fn is_read(&self) -> bool {

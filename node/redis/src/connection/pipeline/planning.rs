@@ -46,13 +46,12 @@ impl RedisSession {
             && planner.pipeline.len() < commands_max
             && planner.take_next(input).await.is_some()
         {
-            reads_left -= usize::from(
-                planner
-                    .pipeline
-                    .commands
-                    .last()
-                    .is_some_and(Command::is_read),
-            );
+            let read = planner
+                .pipeline
+                .commands
+                .last()
+                .filter(|command| command.is_read());
+            reads_left = reads_left.saturating_sub(read.map_or(0, Command::weight));
         }
         Some(planner.pipeline).filter(|pipeline| !pipeline.commands.is_empty())
     }
@@ -89,13 +88,25 @@ impl Planner<'_> {
             | CommandHandler::Subscribe(..)
             | CommandHandler::Standalone(_) => return None,
         };
-        self.push(input.pop_front()?, work, place);
+        let spec = if matches!(work, Work::Block(_)) {
+            spec_of(input.front()?)?
+        } else {
+            spec
+        };
+        self.push(spec, input.pop_front()?, work, place);
         Some(())
     }
 
-    fn push(&mut self, command: ParsedCommand, work: Work, place: Place) {
+    fn push(&mut self, spec: &CommandSpec, command: ParsedCommand, work: Work, place: Place) {
+        let key_count = if let CommandHandler::Data(keys, _) = spec.handler {
+            keys.extract(&command.args).count()
+        } else {
+            0
+        };
         self.pipeline.replies.add_command();
         self.pipeline.commands.push(Command {
+            name: spec.name,
+            key_count,
             size_bytes: command.size_bytes(),
             args: command.args,
             work,
@@ -119,9 +130,9 @@ impl Planner<'_> {
 
         if let Some(fast) = fast_path::translate(args, self.now_ms, None) {
             match fast.op.key() {
-                None => return Some((Work::Write(fast), Execution::LoneWrite)),
+                None => return Some((Work::Write(Box::new(fast)), Execution::LoneWrite)),
                 Some(key) if !self.must_queue(key) => {
-                    return Some((Work::Write(fast), Execution::OrderedWrite));
+                    return Some((Work::Write(Box::new(fast)), Execution::OrderedWrite));
                 }
                 Some(_) => {}
             }
@@ -184,7 +195,7 @@ impl Planner<'_> {
             } else {
                 Reply::Status("QUEUED")
             };
-            self.push(command, Work::None, Place::default());
+            self.push(spec_of(&command)?, command, Work::None, Place::default());
             self.pipeline
                 .replies
                 .hold(self.pipeline.len() - 1, reply.into());

@@ -1,5 +1,7 @@
 //! Executes one round of a pipeline, and sends each reply as soon as the earlier ones are sent.
 
+use std::borrow::Cow;
+use std::sync::Arc;
 use std::time::Instant;
 
 use futures::future::{join, join_all, join3};
@@ -21,6 +23,7 @@ use crate::connection::session::RedisSession;
 use crate::limits::{
     REDIS_CONCURRENT_READS_MAX, REDIS_PIPELINE_BYTES_MAX, REDIS_REPLIES_BYTES_MAX,
 };
+use crate::overlay::{HashScanArgs, TxnOverlay};
 use crate::protocol::errors;
 use crate::protocol::reply::Reply;
 use crate::pubsub::send_messages;
@@ -141,7 +144,7 @@ impl RedisSession {
             {
                 let current =
                     now_ms.and_then(|now_ms| fast_path::translate(&command.args, now_ms, None));
-                writes.push(*index, current.unwrap_or(planned));
+                writes.push(*index, current.unwrap_or(*planned));
                 return false;
             }
             true
@@ -183,7 +186,7 @@ impl<'r> Round<'r> {
                 .collect();
             let mut served = session
                 .backend()
-                .read_bare(&reads, || frontend.now_ms())
+                .read_bare(reads, || frontend.now_ms())
                 .await
                 .into_iter();
             units.retain(|unit| {
@@ -262,6 +265,10 @@ impl<'r> Round<'r> {
             return self.finish([(*index, outcome)], false);
         }
 
+        if let Some(reply) = Box::pin(self.scan_members(command)).await {
+            return self.finish([(*index, reply.into())], true);
+        }
+
         let Err(error) = self.transact(std::slice::from_ref(one)).await else {
             return;
         };
@@ -274,6 +281,26 @@ impl<'r> Round<'r> {
             return self.run_operations(write).await;
         }
         self.finish([(*index, Outcome::failure(error))], false);
+    }
+
+    /// Answers `SSCAN` or `ZSCAN` with one read, where a transaction would first read the key's type.
+    async fn scan_members(&self, command: &Command) -> Option<Reply> {
+        let ("sscan" | "zscan", Work::Read(_, run)) = (command.name, &command.work) else {
+            return None;
+        };
+        let (args, frontend) = (CommandArgs(&command.args), &self.session.frontend);
+        let (scan, backend) = (HashScanArgs::parse(args).ok()?, self.session.backend());
+        let (listing, stored) = match backend
+            .hash_page(args.key(), scan.cursor, scan.count, &frontend.cursors)
+            .await
+        {
+            Ok(page) => page,
+            Err(error) => return errors::is_transient(&error).then_some(error),
+        };
+
+        let mut overlay = TxnOverlay::new(frontend.now_ms(), [(args.key().clone(), stored)].into());
+        overlay.set_listings(Arc::new([(command.args.clone(), Ok(listing))].into()));
+        Some(run(&mut overlay, args).unwrap_or_else(|error| error))
     }
 
     async fn transact(&self, unit: Unit<'_>) -> Result<(), Reply> {
@@ -324,7 +351,7 @@ impl<'r> Round<'r> {
         let is_kept = !are_reads || self.is_full || !self.session.is_full(&progress.replies);
         for (index, outcome) in outcomes {
             if are_reads {
-                progress.reads += 1;
+                progress.reads += self.commands.get(index).map_or(1, Command::weight);
                 progress.read_bytes += outcome.reply.payload_bytes();
             }
             if is_kept {
@@ -342,7 +369,7 @@ impl<'r> Round<'r> {
             if let Some(write) = write {
                 progress.writes.record(session.selected(), &write);
             }
-            let reply_bytes = session.send_command_reply(command.name(), &reply);
+            let reply_bytes = session.send_command_reply(command.name.as_bytes(), &reply);
 
             let keys = if let Work::Block(steps) = &command.work {
                 Some(
@@ -353,12 +380,16 @@ impl<'r> Round<'r> {
                         .cloned()
                         .collect(),
                 )
+            } else if let (1, [_, key, ..], Work::Read(..)) =
+                (command.key_count, &command.args[..], &command.work)
+            {
+                Some(Cow::Borrowed(std::slice::from_ref(key)))
             } else {
-                session.reported_keys(&command.args)
+                session.reported_keys(&command.args).map(Cow::Owned)
             };
             if let Some(keys) = &keys {
                 let summary = CommandSummary {
-                    name: command.name(),
+                    name: command.name.as_bytes(),
                     keys,
                     bytes: command.size_bytes,
                     started: self.started,

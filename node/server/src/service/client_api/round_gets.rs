@@ -4,14 +4,18 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use meridian_causal::SiblingSet;
+use meridian_core::api::field_selection::FieldSelection;
 use meridian_core::api::request::{Read, Request, Response, ShardRequest};
-use meridian_core::api::round_gets::{RoundGet, RoundValue};
+use meridian_core::api::round_gets::{KeyPart, RoundGet, RoundValue};
 use meridian_core::catalog::Mode;
 use meridian_core::catalog::users::Permission;
+use meridian_core::collections::results_of_read;
 use meridian_core::limits::CARRIER_MS_MAX;
 use meridian_proto::kv::v1 as kv;
 
 use crate::access::ProtectedResource;
+use crate::convert::members::results_to_wire;
 use crate::convert::operations::check_key;
 use crate::convert::request_scope::RequestScope;
 use crate::cores::{CompletedRequest, CoreSubmission};
@@ -20,13 +24,24 @@ use crate::service::keyspace_lookup::find_scope;
 use crate::service::{CallContext, KvService};
 use crate::usage::{Phase, RequestSource};
 
-/// A key without conflicting versions, and without the tokens that a client of the native API needs.
+/// The result of a get, without the tokens that a client of the native API needs.
 #[derive(Debug)]
 pub struct BareValue {
-    /// The content and the expiry time. It is deleted if the key does not exist.
-    pub version: kv::Sibling,
+    /// What was read.
+    pub content: BareContent,
     /// The log index of the key's last change, if it has a record.
     pub stamp: Option<u64>,
+}
+
+/// The part of a [`BareValue`] that depends on its [`KeyPart`].
+#[derive(Debug)]
+pub enum BareContent {
+    /// The content and the expiry time of the only version. It is deleted if the key does not exist.
+    Version(Box<kv::Sibling>),
+    /// The results of operations on members.
+    Results(Vec<kv::MemberResult>),
+    /// Only the stamp was read.
+    None,
 }
 
 impl KvService {
@@ -58,20 +73,25 @@ impl KvService {
             return gets.iter().map(|_| None).collect();
         };
 
-        let shards: Vec<_> = gets.iter().map(|get| scope.shard_of(&get.key)).collect();
+        let parts: Vec<_> = gets
+            .iter()
+            .map(|get| (scope.shard_of(&get.key), get.part.clone()))
+            .collect();
         let values = self.start_round(&scope, gets, call.timeout).await;
         RequestSource::record_wait(Phase::Quorum, started, None);
 
         let latency = started.elapsed();
-        let convert = |(value, shard): (Option<RoundValue>, _)| {
+        let convert = |(value, (shard, part)): (Option<RoundValue>, _)| {
             let RoundValue { set, stamp, .. } = value?;
-            let version = scope.bare_version(&set)?;
-            self.calls
-                .record_served_get(scope.keyspace.id, shard, (started, latency));
-            self.calls.metrics.record_read(set.siblings().len(), false);
-            Some(BareValue { version, stamp })
+            let content = bare_content(&scope, &set, &part)?;
+            if part != KeyPart::Stamp {
+                self.calls
+                    .record_served_get(scope.keyspace.id, shard, (started, latency));
+                self.calls.metrics.record_read(set.siblings().len(), false);
+            }
+            Some(BareValue { content, stamp })
         };
-        values.into_iter().zip(shards).map(convert).collect()
+        values.into_iter().zip(parts).map(convert).collect()
     }
 
     /// Submits requests to the cores. Many gets without anything else are served by the round, as far as it can.
@@ -121,6 +141,23 @@ impl KvService {
             values.unwrap_or_else(|_elapsed| vec![None; count])
         }
     }
+}
+
+/// Returns `None` for a conflict or an error.
+fn bare_content(scope: &RequestScope<'_>, set: &SiblingSet, part: &KeyPart) -> Option<BareContent> {
+    let set = scope.conflict_policy().read(set);
+    Some(match part {
+        KeyPart::Stamp => BareContent::None,
+        KeyPart::Selected(FieldSelection::Members(ops)) => {
+            let results = results_of_read(&set, ops, scope.catalog.level).ok();
+            BareContent::Results(results_to_wire(
+                &results.filter(|_| !set.has_live_non_map())?,
+            ))
+        }
+        KeyPart::Whole | KeyPart::Metadata | KeyPart::Selected(_) | KeyPart::OnlyFields(_) => {
+            BareContent::Version(Box::new(scope.bare_version(&set)?))
+        }
+    })
 }
 
 /// Responds to a get if a round has served it, and otherwise returns it.
