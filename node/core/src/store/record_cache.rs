@@ -268,8 +268,8 @@ fn hash_key(key: &[u8]) -> u64 {
 pub(crate) struct CachedReader<'a> {
     engine: &'a dyn Read,
     cache: &'a RecordCache,
-    /// The last expiry time of a map that the engine did not have. Each write of a member asks for it several times.
-    absent: RefCell<Vec<u8>>,
+    /// The last key and the last expiry time of a map that the engine did not have. A write asks for each several times.
+    absent: RefCell<[Vec<u8>; 2]>,
 }
 
 impl<'a> CachedReader<'a> {
@@ -295,13 +295,15 @@ impl CachedReader<'_> {
         key: &[u8],
         read: impl FnOnce() -> Result<Option<T>, StorageError>,
     ) -> Result<Option<T>, StorageError> {
-        if !key.is_empty() && *self.absent.borrow() == key {
+        let is_remembered = is_cached_kind(key);
+        if is_remembered && self.absent.borrow().iter().any(|absent| absent == key) {
             return Ok(None);
         }
 
         let found = read()?;
-        if found.is_none() && is_expiry_subkey(key) {
-            key.clone_into(&mut self.absent.borrow_mut());
+        if found.is_none() && is_remembered {
+            let [other, expiry] = &mut *self.absent.borrow_mut();
+            key.clone_into(if is_expiry_subkey(key) { expiry } else { other });
         }
         Ok(found)
     }
@@ -325,7 +327,7 @@ impl Read for CachedReader<'_> {
     fn get_without_values(&self, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
         match self.cached(key) {
             Some(record) => Ok(Some(record)),
-            None => self.engine.get_without_values(key),
+            None => self.read_missed(key, || self.engine.get_without_values(key)),
         }
     }
 
