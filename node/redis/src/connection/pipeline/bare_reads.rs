@@ -194,6 +194,21 @@ fn to_stored(part: &KeyPart, value: BareValue) -> Option<StoredValue> {
 }
 
 impl KeyspaceClient<'_> {
+    /// Returns the reply to a lone command that reads one key, if that has been served.
+    pub(super) async fn read_one_key(
+        &self,
+        read: BareRead<'_>,
+        now_ms: impl Fn() -> u64 + Send,
+    ) -> Option<Reply> {
+        let call = CallContext::new(&self.permissions, self.time_left());
+        let values = self
+            .service
+            .get_bare_values(self.keyspace, read.gets.clone(), call)
+            .await;
+        read.run(values.into_iter().collect::<Option<_>>()?, now_ms())?
+            .pop()
+    }
+
     /// Returns the replies to the commands of each read that has been served.
     pub(super) async fn read_bare(
         &self,

@@ -8,10 +8,12 @@
 //! | `plan`, `planning` | the commands of a pipeline; takes them from the input |
 //! | `order` | assigns each to a round |
 //! | `round` | executes a round |
-//! | `bare_reads` | reads of strings and hashes that need no transaction |
+//! | `lone` | executes a pipeline of one simple command |
+//! | `bare_reads` | small reads that need no transaction |
 //! | `replies` | holds the replies until the earlier ones are sent |
 
 mod bare_reads;
+mod lone;
 mod order;
 mod plan;
 mod planning;

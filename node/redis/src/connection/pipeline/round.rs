@@ -1,6 +1,5 @@
 //! Executes one round of a pipeline, and sends each reply as soon as the earlier ones are sent.
 
-use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -10,13 +9,13 @@ use meridian_node_server::service::ShardOp;
 use parking_lot::Mutex;
 
 use super::bare_reads::BareRead;
+use super::lone::LoneRun;
 use super::order::Place;
 use super::plan::{Command, Pipeline, Work};
 use super::replies::{HeldReplies, Outcome};
 use crate::backend::OpResult;
 use crate::backend::awaited_writes::{AwaitedWrite, ConnectionWrites};
 use crate::commands::CommandArgs;
-use crate::connection::command_usage::CommandSummary;
 use crate::connection::fast_path::{self, FastPathCommand, ReplyFormat};
 use crate::connection::range_removal::remove_range;
 use crate::connection::session::RedisSession;
@@ -70,6 +69,14 @@ impl RedisSession {
         mut pipeline: Pipeline,
         started: Instant,
     ) {
+        let lone = match &pipeline.commands[..] {
+            [command] if !pipeline.has_run => self.run_lone(command, started).await,
+            _ => LoneRun::NotTried,
+        };
+        if lone == LoneRun::Answered {
+            return;
+        }
+
         let is_full = self.is_full(&pipeline.replies);
         let mut selected = pipeline.next_round(is_full);
         let writes = self.take_writes(&mut pipeline, &mut selected);
@@ -86,7 +93,12 @@ impl RedisSession {
         let (reads, others): (Vec<_>, Vec<_>) =
             units.partition(|unit| round.commands(unit).all(Command::is_read));
         let others = join_all(others.into_iter().map(|unit| round.run_unit(unit)));
-        join3(round.run_operations(writes), round.run_reads(reads), others).await;
+        join3(
+            round.run_operations(writes),
+            round.run_reads(reads, lone),
+            others,
+        )
+        .await;
 
         let progress = round.end().await;
         self.average_value_bytes = progress
@@ -177,9 +189,12 @@ impl<'r> Round<'r> {
     }
 
     /// Runs as many of the reads as the size of the last replies allows. The others stay for the next round.
-    async fn run_reads(&self, mut units: Vec<Unit<'_>>) {
+    async fn run_reads(&self, mut units: Vec<Unit<'_>>, lone: LoneRun) {
         let (session, frontend) = (self.session, &self.session.frontend);
-        if !units.is_empty() && session.average_value_bytes <= CARRIED_VALUE_BYTES_MAX {
+        if !units.is_empty()
+            && lone != LoneRun::Declined
+            && session.average_value_bytes <= CARRIED_VALUE_BYTES_MAX
+        {
             let reads: Vec<_> = units
                 .iter()
                 .map(|unit| BareRead::of(self.commands(unit).collect()))
@@ -369,33 +384,7 @@ impl<'r> Round<'r> {
             if let Some(write) = write {
                 progress.writes.record(session.selected(), &write);
             }
-            let reply_bytes = session.send_command_reply(command.name.as_bytes(), &reply);
-
-            let keys = if let Work::Block(steps) = &command.work {
-                Some(
-                    steps
-                        .iter()
-                        .flat_map(TxnStep::keys)
-                        .take(1)
-                        .cloned()
-                        .collect(),
-                )
-            } else if let (1, [_, key, ..], Work::Read(..)) =
-                (command.key_count, &command.args[..], &command.work)
-            {
-                Some(Cow::Borrowed(std::slice::from_ref(key)))
-            } else {
-                session.reported_keys(&command.args).map(Cow::Owned)
-            };
-            if let Some(keys) = &keys {
-                let summary = CommandSummary {
-                    name: command.name.as_bytes(),
-                    keys,
-                    bytes: command.size_bytes,
-                    started: self.started,
-                };
-                session.record_command(&summary, &reply, reply_bytes);
-            }
+            session.send_pipelined_reply(command, &reply, self.started);
         }
     }
 
