@@ -44,6 +44,7 @@ pub mod replication_lag;
 pub mod rng;
 mod round_gets;
 pub mod run;
+pub mod run_result;
 pub mod scale;
 pub mod scenario;
 pub mod serializability;

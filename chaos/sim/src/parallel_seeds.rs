@@ -13,9 +13,9 @@ use parking_lot::Mutex;
 use crate::nemesis::FaultKind;
 use crate::rng::SEC;
 use crate::run::{RunReport, run};
+use crate::run_result::RunStats;
 use crate::scenario::RunOptions;
 use crate::trace::TraceWriter;
-use crate::world::RunStats;
 
 /// The stop conditions and the parallelism of a swarm (a batch of simulation runs with consecutive
 /// seeds).

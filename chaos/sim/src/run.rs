@@ -8,10 +8,11 @@ use meridian_core::ids::KeyspaceId;
 use crate::history::OperationHistory;
 use crate::injected_bugs::InjectedBug;
 use crate::replication_lag::EffectArrivals;
+use crate::run_result::RunStats;
 use crate::scenario::{RunOptions, Scenario, ScenarioKind, ScenarioToggle, Topology};
 use crate::trace::TraceWriter;
 use crate::violation::Violation;
-use crate::world::{RunStats, World};
+use crate::world::World;
 use crate::{catch_up, disaster, feed, idle, zone_loss};
 
 /// The result of a simulation run.

@@ -17,12 +17,12 @@ use meridian_core::ids::KeyspaceId;
 
 use crate::history::OperationHistory;
 use crate::rng::{MS, RngStreams};
+use crate::run_result::{RunResult, RunStats};
 use crate::scenario::{Scenario, Topology};
 use crate::trace::TraceWriter;
 use crate::violation::{CheckerResult, Violation};
 use crate::wan::requests::{KeyspaceSpec, benchmark_delay_ms};
 use crate::wan_cluster::WanCluster;
-use crate::world::{RunResult, RunStats};
 pub use plan::{CatchUpPlan, Outage};
 use writer::Writer;
 

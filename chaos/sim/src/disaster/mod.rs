@@ -35,10 +35,10 @@ use crate::network::Network;
 use crate::node::zone_id;
 use crate::operator_plan::draw_policy_change;
 use crate::rng::{MS, RandomDraws, RngStreams, SEC};
+use crate::run_result::{RunResult, RunStats};
 use crate::scenario::Scenario;
 use crate::trace::TraceWriter;
 use crate::violation::{CheckerResult, Violation};
-use crate::world::{RunResult, RunStats};
 use workload::{ACK_ALL, ALTERED, ASYNC, MIRRORED, Workload};
 
 /// The interval between two requests of the clients.

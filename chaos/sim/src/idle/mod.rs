@@ -18,12 +18,12 @@ use rand::rngs::SmallRng;
 
 use crate::history::OperationHistory;
 use crate::rng::{MS, RandomDraws, RngStreams};
+use crate::run_result::{RunResult, RunStats};
 use crate::scenario::{Scenario, Topology};
 use crate::trace::TraceWriter;
 use crate::violation::{CheckerResult, Violation};
 use crate::wan::requests::{KeyspaceSpec, benchmark_delay_ms};
 use crate::wan_cluster::{NodeSettings, WanCluster};
-use crate::world::{RunResult, RunStats};
 
 const ROUNDS: usize = 3;
 

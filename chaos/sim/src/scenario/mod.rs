@@ -199,6 +199,22 @@ impl Scenario {
         self.changes_members && self.retirement.is_none() && !has_only_deaths
     }
 
+    /// Returns whether values are damaged permanently, so that nodes are rebuilt.
+    pub fn has_rebuilds(&self) -> bool {
+        self.deaths.is_some_and(|plan| plan.with_rebuilds)
+    }
+
+    /// Returns whether `node` is in the zone that fails permanently.
+    pub fn is_in_lost_zone(&self, node: usize) -> bool {
+        self.retirement
+            .is_some_and(|plan| plan.zone == self.topology.zone_of(node))
+    }
+
+    /// Returns whether an experiment specifies the load, so that only key-value and transaction clients run.
+    pub const fn is_experiment(&self) -> bool {
+        !self.script.is_empty() || self.workload.mix.is_some()
+    }
+
     /// Returns whether `node` is in the witness zone.
     pub fn is_witness(&self, node: usize) -> bool {
         self.witness_zone == Some(self.topology.zone_of(node))

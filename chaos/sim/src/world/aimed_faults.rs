@@ -86,10 +86,7 @@ impl World {
         let Some(mark) = self.aimed.aim.strike(now, reached) else {
             return Vec::new();
         };
-        if self.trace.is_enabled() {
-            self.trace
-                .record(now, format_args!("strike n{} at {mark:?}", node + 1));
-        }
+        self.note(format_args!("strike n{} at {mark:?}", node + 1));
 
         let is_rare = Frequency::of(mark) == Frequency::Rare;
         let share = if is_rare {

@@ -12,7 +12,7 @@ impl World {
     /// Returns the index of the last applied entry for each shard on each node.
     pub(super) fn applied_indexes(&self) -> Vec<Option<u64>> {
         let keyspace = self.observer.lineage().serving();
-        let shards = (0..self.shards()).map(ShardId);
+        let shards = (0..self.keyspace().shards()).map(ShardId);
         let prefixes = shards.map(|shard| ShardPrefix { keyspace, shard });
         let read_indexes = |prefix| {
             self.nodes.iter().map(move |machine| {

@@ -84,7 +84,7 @@ impl World {
         backups.client.sent += 1;
         backups.client.pending = backups.client.sent;
         let id = (BACKUPS << 32) | backups.client.sent;
-        let node = self.pick_node_in(zone, choice);
+        let node = self.nodes.pick_in(zone, choice);
         let event = Event::Request {
             node,
             id,
@@ -98,8 +98,10 @@ impl World {
     /// Returns the zones whose nodes can open a view to back up. For a keyspace with mirrors, that
     /// is only the home zone.
     fn zones_with_views(&self) -> Vec<usize> {
-        let zones = self.keyspace_zones().into_iter();
-        zones.filter(|zone| !self.is_mirror_zone(*zone)).collect()
+        let zones = self.keyspace().zones().into_iter();
+        zones
+            .filter(|zone| !self.keyspace().is_mirror_zone(*zone))
+            .collect()
     }
 
     /// Handles the result of a backup request; `None` means a timeout.

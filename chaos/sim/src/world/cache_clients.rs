@@ -126,11 +126,11 @@ impl World {
         let Some(zone) = self.caches.clients.get(index).map(|cache| cache.zone) else {
             return;
         };
-        if self.is_healing || self.nodes_in(zone).is_empty() {
+        if self.is_healing || self.nodes.in_zone(zone).is_empty() {
             return;
         }
         let choice = self.caches.rng.index(16);
-        let node = self.pick_node_in(zone, choice);
+        let node = self.nodes.pick_in(zone, choice);
         let latest_ms = self.latest_clock_ms();
         let Some(cache) = self.caches.clients.get_mut(index) else {
             return;

@@ -41,8 +41,8 @@ impl World {
     fn begin_operation(&mut self, index: usize) {
         let now = self.queue.now();
         let zone = self.clients.get(index).map_or(0, |client| client.zone);
-        let is_mirror = self.is_mirror_zone(zone);
-        let node_index = self.first_node_in(zone);
+        let is_mirror = self.keyspace().is_mirror_zone(zone);
+        let node_index = self.nodes.first_in(zone);
         let Some(client) = self.clients.get_mut(index) else {
             return;
         };
@@ -122,7 +122,7 @@ impl World {
         let id = attempt_id(index, number);
         let timeout_ns = self.scenario.workload.attempt_timeout_ns;
         let delay_ns = client.rng.between(50_000, 300_000);
-        let node = self.pick_node_in(zone, choice);
+        let node = self.nodes.pick_in(zone, choice);
         self.queue.after(
             delay_ns,
             Event::Request {

@@ -12,7 +12,7 @@ impl World {
     /// Recomputes a node's estimate of the cluster's agreed time, and sends its clock readings to
     /// every other node. Runs once per second on each node.
     pub(super) fn send_clock_reports(&mut self, node: usize, boot: u64) {
-        if self.live_cores(node, boot).is_none() {
+        if self.nodes.live_cores(node, boot).is_none() {
             return;
         }
         self.queue.after(SEC, Event::SendClocks { node, boot });
@@ -43,7 +43,7 @@ impl World {
             return;
         }
         let now = self.queue.now();
-        let sender = self.node_id_of(from);
+        let sender = self.nodes.id_of(from);
         if let Some(machine) = self.nodes.get_mut(to).filter(|machine| machine.is_up()) {
             machine.clock.receive(now, sender, report);
         }
@@ -56,7 +56,7 @@ impl World {
         if self.nodes.iter().all(|machine| machine.clock.is_certain()) {
             return;
         }
-        for machine in &mut self.nodes {
+        for machine in self.nodes.iter_mut() {
             machine.clock.correct(now, self.skipped_ms);
         }
     }
@@ -65,7 +65,7 @@ impl World {
     pub(super) fn skip_hour(&mut self) {
         self.skipped_ms += HOUR_MS;
         self.observer.skip_time(HOUR_MS);
-        for machine in &mut self.nodes {
+        for machine in self.nodes.iter_mut() {
             machine.clock.skip(HOUR_MS);
         }
         self.locks

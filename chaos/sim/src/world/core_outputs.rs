@@ -69,7 +69,7 @@ impl World {
             for (kind, fault) in faults {
                 self.inject_if_safe(kind, fault);
             }
-            if !self.nodes.get(node).is_some_and(SimNode::is_up) {
+            if !self.nodes.is_up(node) {
                 return Ok(());
             }
         }
@@ -82,7 +82,7 @@ impl World {
             self.highest_cluster_time_ms = self.highest_cluster_time_ms.max(time_ms);
         }
         out.reads.append(&mut out.peer_reads);
-        let acked = acknowledgements(self.node_id_of(node), &out);
+        let acked = acknowledgements(self.nodes.id_of(node), &out);
         self.check_stale_disk(node, &out)?;
         if self.scenario.is_witness(node) && !out.reads.is_empty() {
             let message = format!("the witness n{} has served a read", node + 1);
@@ -218,10 +218,7 @@ impl World {
     ) -> CheckerResult {
         let now = self.queue.now();
         for observation in observations.drain(..) {
-            if self.trace.is_enabled() {
-                self.trace
-                    .record(now, format_args!("observe n{} {observation:?}", node + 1));
-            }
+            self.note(format_args!("observe n{} {observation:?}", node + 1));
             match &observation {
                 Observation::BecameLeader { group, .. } => {
                     self.stats.leaders += 1;
@@ -260,12 +257,7 @@ impl World {
     }
 
     fn on_notice(&mut self, node: usize, notice: &OperatorNotice) -> CheckerResult {
-        if self.trace.is_enabled() {
-            self.trace.record(
-                self.queue.now(),
-                format_args!("notice n{} {notice:?}", node + 1),
-            );
-        }
+        self.note(format_args!("notice n{} {notice:?}", node + 1));
         match notice {
             OperatorNotice::AntiEntropyStarted { group } => {
                 self.stats.anti_entropy_rounds += 1;
@@ -281,10 +273,11 @@ impl World {
             OperatorNotice::CopyRestarted { .. } => {}
             // Expected in a retired zone: other zones attribute more writes to it than it ever
             // made.
-            OperatorNotice::Damaged { .. } if self.is_in_lost_zone(node) => {}
+            OperatorNotice::Damaged { .. } if self.scenario.is_in_lost_zone(node) => {}
             // Its peers may remember a progress that it has lost.
             OperatorNotice::Damaged { detail }
-                if self.node_with_lost_tail == Some(node) && detail.contains("outdated copy") => {}
+                if self.losses.node_with_lost_tail == Some(node)
+                    && detail.contains("outdated copy") => {}
             OperatorNotice::Damaged { detail }
                 if self.corruption.has_affected(node) && detail.starts_with(CORRUPTION_PREFIX) =>
             {
@@ -306,7 +299,7 @@ impl World {
                 );
                 return Err(Violation::new("damage", self.queue.now(), message));
             }
-            OperatorNotice::Wiped if self.wiped.contains(&node) => {}
+            OperatorNotice::Wiped if self.losses.wiped.contains(&node) => {}
             OperatorNotice::Wiped => {
                 let message = format!(
                     "n{} reported that its disk was wiped, but it was not",
@@ -342,7 +335,7 @@ impl World {
         self.observer.observe_catalog(self.queue.now(), catalog)?;
         self.observe_zone_copies(catalog)?;
         self.check_placement_settled(catalog)?;
-        self.keys.shards = self.shards();
+        self.keys.shards = self.keyspace().shards();
         self.track_catalog(node, catalog)
     }
 

@@ -36,8 +36,6 @@ pub(super) struct CorruptionFault {
     current: Option<usize>,
     /// The nodes whose files have been damaged at any time in the run.
     affected: BTreeSet<usize>,
-    /// The nodes whose storage engine has detected damaged records and currently reports them.
-    reporting: BTreeSet<usize>,
 }
 
 impl CorruptionFault {
@@ -48,7 +46,6 @@ impl CorruptionFault {
             rng,
             current: None,
             affected: BTreeSet::new(),
-            reporting: BTreeSet::new(),
         }
     }
 
@@ -57,22 +54,17 @@ impl CorruptionFault {
     pub(super) fn has_affected(&self, node: usize) -> bool {
         self.affected.contains(&node)
     }
-
-    /// Returns whether `node` advertises that its store is damaged.
-    pub(super) fn is_reported_by(&self, node: usize) -> bool {
-        self.reporting.contains(&node)
-    }
 }
 
 impl World {
     /// Injects or undoes the corruption of stored values if that is due, and polls a node's storage
     /// engine for damage as `kv-node` does.
     pub(super) fn tick_corruption(&mut self, node: usize) -> CheckerResult {
-        if !self.scenario.has_corruption && !self.has_rebuilds() {
+        if !self.scenario.has_corruption && !self.scenario.has_rebuilds() {
             return Ok(());
         }
         let now = self.queue.now();
-        if now >= self.corruption.due_ns && !self.is_healing && !self.has_rebuilds() {
+        if now >= self.corruption.due_ns && !self.is_healing && !self.scenario.has_rebuilds() {
             if self.restore_value_files() {
                 self.corruption.due_ns = now + self.corruption.rng.between(100 * MS, 3 * SEC);
             } else {
@@ -85,12 +77,12 @@ impl World {
             .get(node)
             .map(|machine| machine.disk.engine().damaged_records());
         let has_changed = if matches!(records, Some(Ok(records)) if !records.is_empty()) {
-            self.corruption.reporting.insert(node)
+            self.nodes.reporting_damage.insert(node)
         } else {
-            self.corruption.reporting.remove(&node)
+            self.nodes.reporting_damage.remove(&node)
         };
         if has_changed {
-            self.notify_condition(node, node, self.advertised_condition(node))?;
+            self.notify_condition(node, node, self.nodes.advertised_condition(node))?;
         }
         Ok(())
     }
@@ -104,10 +96,7 @@ impl World {
         self.nodes
             .get(node)
             .inspect(|machine| machine.restore_value_files());
-        self.trace.record(
-            self.queue.now(),
-            format_args!("restore value files n{}", node + 1),
-        );
+        self.note(format_args!("restore value files n{}", node + 1));
         true
     }
 
@@ -134,7 +123,7 @@ impl World {
             return Ok(false);
         };
         let mut targets = CorruptionTargets::find(machine, &catalog)?;
-        if self.has_rebuilds() {
+        if self.scenario.has_rebuilds() {
             targets
                 .records
                 .retain(|key| !self.is_last_intact_copy(node, key));
@@ -149,10 +138,7 @@ impl World {
         if damaged > 0 {
             self.corruption.affected.insert(node);
             self.stats.values_damaged += damaged;
-            self.trace.record(
-                self.queue.now(),
-                format_args!("corrupt {damaged} values n{}", node + 1),
-            );
+            self.note(format_args!("corrupt {damaged} values n{}", node + 1));
         }
         Ok(damaged > 0)
     }
@@ -164,7 +150,7 @@ impl World {
         let is_damaged = |other: &SimNode| other.disk.has_corrupted(key);
         let others = || {
             (0..)
-                .zip(&self.nodes)
+                .zip(self.nodes.iter())
                 .filter(|(index, _)| *index != node)
                 .map(|(_, other)| other)
         };

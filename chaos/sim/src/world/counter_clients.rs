@@ -27,8 +27,8 @@ use rand::rngs::SmallRng;
 
 use super::World;
 use super::event::Event;
+use super::keyspace::KEYSPACE_NAME;
 use super::request_ids::COUNTERS;
-use super::request_translation::KEYSPACE_NAME;
 use crate::checkers::CounterUpdate;
 use crate::client::should_retry;
 use crate::key_prefixes::{RATE_LIMIT_KEY, TTL_COUNTER_PREFIX};
@@ -247,7 +247,7 @@ impl World {
     /// Schedules the first operation of each counter client. Scripted fault-injection experiments
     /// define their own workload, so they have no counter clients.
     pub(super) fn schedule_counter_clients(&mut self) {
-        if !self.scenario.script.is_empty() || self.scenario.workload.mix.is_some() {
+        if self.scenario.is_experiment() {
             return;
         }
         if self.counters.rng.chance(0.3) {
@@ -324,7 +324,7 @@ impl World {
             ),
             None => blind(self.counters.random_write()),
         };
-        let machine = self.nodes.get(self.first_node_in(zone));
+        let machine = self.nodes.get(self.nodes.first_in(zone));
         let op_id = OpId {
             stamp_ms: machine.map_or(0, |machine| machine.clock.stamp_ms(self.queue.now())),
             id: self.counters.rng.random(),
@@ -349,10 +349,10 @@ impl World {
     /// Moves an idle client to another zone if its own zone has no nodes left or no longer stores
     /// the keyspace.
     fn move_stranded_client(&mut self, index: usize) {
-        let zones = self.keyspace_zones();
+        let zones = self.keyspace().zones();
         let mut serving = zones
             .into_iter()
-            .filter(|zone| !self.nodes_in(*zone).is_empty());
+            .filter(|zone| !self.nodes.in_zone(*zone).is_empty());
         let Some(first) = serving.next() else { return };
         let serving: Vec<usize> = serving.collect();
         let client = self.counters.clients.get_mut(index);
@@ -400,7 +400,7 @@ impl World {
 
     fn send_counter_write(&mut self, index: usize, zone: usize, is_retry: bool) {
         let choice = self.counters.rng.index(16);
-        let node = self.pick_node_in(zone, choice);
+        let node = self.nodes.pick_in(zone, choice);
         let Some(client) = self.counters.clients.get_mut(index) else {
             return;
         };
@@ -428,7 +428,7 @@ impl World {
     fn is_op_id_expired(&self, write: &Write) -> bool {
         let prefix = ShardPrefix {
             keyspace: self.observer.lineage().serving(),
-            shard: shard_of(&write.key, self.shards()),
+            shard: shard_of(&write.key, self.keyspace().shards()),
         };
         self.nodes.iter().any(|node| {
             let meta = ShardMetaKey::load_latest(&**node.disk.engine(), prefix);

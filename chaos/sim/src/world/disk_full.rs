@@ -22,7 +22,7 @@ impl World {
         if std::mem::replace(&mut machine.condition, condition) == condition {
             return Ok(());
         }
-        self.notify_condition(node, node, self.advertised_condition(node))
+        self.notify_condition(node, node, self.nodes.advertised_condition(node))
     }
 
     /// Lets `node` compare its disk with those of its peers once per second, as a server does.
@@ -46,14 +46,14 @@ impl World {
             .filter_map(|other| self.nodes.get(other)?.disk_speed.sync_us())
             .collect();
 
-        let before = self.advertised_condition(node);
+        let before = self.nodes.advertised_condition(node);
         if let Some(machine) = self.nodes.get_mut(node) {
             machine.disk_probe_due = now + SEC;
             machine
                 .disk_speed
                 .record(machine.mean_sync_ns() / 1_000, peers_us);
         }
-        match self.advertised_condition(node) {
+        match self.nodes.advertised_condition(node) {
             condition if condition == before => Ok(()),
             condition => self.notify_condition(node, node, condition),
         }
@@ -62,7 +62,7 @@ impl World {
     /// Notifies the cores of a newly started node if its disk is short of space or damaged. They
     /// initially assume that it is healthy.
     pub(super) fn report_initial_condition(&mut self, node: usize) -> CheckerResult {
-        match self.advertised_condition(node) {
+        match self.nodes.advertised_condition(node) {
             NodeCondition::Healthy => Ok(()),
             condition @ (NodeCondition::DiskTight
             | NodeCondition::DiskLow
@@ -76,7 +76,7 @@ impl World {
     /// Updates what node `to` knows about the condition of node `from`. Every message carries the
     /// condition of its sender.
     pub(super) fn receive_condition(&mut self, from: usize, to: usize) -> CheckerResult {
-        let condition = self.advertised_condition(from);
+        let condition = self.nodes.advertised_condition(from);
         let Some(machine) = self.nodes.get_mut(to).filter(|_| from != to) else {
             return Ok(());
         };
@@ -103,38 +103,9 @@ impl World {
             .nodes
             .get(to)
             .map_or(0, crate::node::SimNode::core_count);
-        let node = self.node_id_of(node);
+        let node = self.nodes.id_of(node);
         (0..cores).try_for_each(|core| {
             self.push_input(to, core, Input::NodeCondition { node, condition })
         })
-    }
-
-    /// Returns the condition that `node` reports to its peers: healthy, short of disk space, or
-    /// damaged. A shortage of disk space takes precedence over damage.
-    pub(super) fn advertised_condition(&self, node: usize) -> NodeCondition {
-        let disk = self.disk_condition(node);
-        if disk == NodeCondition::Healthy && self.corruption.is_reported_by(node) {
-            NodeCondition::Damaged
-        } else if disk == NodeCondition::Healthy
-            && self
-                .nodes
-                .get(node)
-                .is_some_and(|machine| machine.disk_speed.is_slow())
-        {
-            NodeCondition::Slow
-        } else {
-            disk
-        }
-    }
-
-    fn disk_condition(&self, node: usize) -> NodeCondition {
-        let machine = self.nodes.get(node);
-        machine.map_or(NodeCondition::Healthy, |machine| machine.condition)
-    }
-
-    pub(super) fn has_full_disk_in_zone(&self, node: usize) -> bool {
-        let topology = self.scenario.topology;
-        let mut nodes = topology.nodes_of(topology.zone_of(node));
-        nodes.any(|node| self.disk_condition(node) != NodeCondition::Healthy)
     }
 }

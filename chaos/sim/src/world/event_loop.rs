@@ -121,7 +121,7 @@ impl World {
     /// Starts a machine, unless it is already up, is not a member or has no power.
     pub(super) fn start_node(&mut self, node: usize) -> CheckerResult {
         let now = self.queue.now();
-        if !self.is_member(node) || self.powered_off.contains(&node) {
+        if !self.nodes.is_member(node) || self.powered_off.contains(&node) {
             return Ok(());
         }
         let Some(machine) = self.nodes.get_mut(node).filter(|machine| !machine.is_up()) else {
@@ -188,10 +188,10 @@ impl World {
         self.stats.messages += 1;
         self.receive_condition(from, to)?;
         let cores = usize::try_from(self.scenario.cores).unwrap_or(1);
-        let catalog = self.catalog_of(to);
+        let catalog = self.nodes.catalog_of(to);
         let catalog = catalog.as_deref().unwrap_or(&self.catalog);
         let (core, message) = core_routing::incoming(message, catalog, cores);
-        let from = self.node_id_of(from);
+        let from = self.nodes.id_of(from);
         self.push_input(to, core, Input::Peer { from, message })
     }
 
@@ -199,13 +199,13 @@ impl World {
         let Some(machine) = self.nodes.get(to).filter(|machine| machine.is_up()) else {
             return false;
         };
-        let (sender, receiver) = (self.node_id_of(from), (self.node_id_of(to), machine.boot));
+        let (sender, receiver) = (self.nodes.id_of(from), (self.nodes.id_of(to), machine.boot));
         self.forwards
             .is_repeated_after_restart(sender, receiver, message)
     }
 
     fn on_tick(&mut self, node: usize, boot: u64) -> CheckerResult {
-        let Some(cores) = self.live_cores(node, boot) else {
+        let Some(cores) = self.nodes.live_cores(node, boot) else {
             return Ok(());
         };
         let tick = self
@@ -246,15 +246,6 @@ impl World {
         self.queue.now() % AUDIT_INTERVAL_NS < tick_ns
     }
 
-    /// Returns the number of cores of `node` if it is up and its start count still equals `boot`,
-    /// that is, if it has not restarted.
-    pub(super) fn live_cores(&self, node: usize, boot: u64) -> Option<usize> {
-        self.nodes
-            .get(node)
-            .filter(|machine| machine.boot == boot && machine.is_up())
-            .map(crate::node::SimNode::core_count)
-    }
-
     fn on_request(
         &mut self,
         node: usize,
@@ -288,7 +279,10 @@ impl World {
 
     /// Returns the index of the core that serves the request's shard, according to the catalog of `node`.
     pub(super) fn core_for_request(&self, node: usize, request: &Request) -> usize {
-        let catalog = self.catalog_of(node).filter(|catalog| catalog.revision > 0);
+        let catalog = self
+            .nodes
+            .catalog_of(node)
+            .filter(|catalog| catalog.revision > 0);
         let shard = request.shard(catalog.as_deref().unwrap_or(&self.catalog));
         let cores = usize::try_from(self.scenario.cores).unwrap_or(1);
         usize::from(shard.0).checked_rem(cores).unwrap_or(0)
@@ -310,7 +304,7 @@ impl World {
     }
 
     fn on_write_done(&mut self, node: usize, boot: u64, core: usize) -> CheckerResult {
-        if self.live_cores(node, boot).is_none() {
+        if self.nodes.live_cores(node, boot).is_none() {
             return Ok(());
         }
         let now = self.queue.now();
@@ -362,7 +356,7 @@ impl World {
     }
 
     fn on_core_wake(&mut self, node: usize, boot: u64, core: usize) -> CheckerResult {
-        if self.live_cores(node, boot).is_none() {
+        if self.nodes.live_cores(node, boot).is_none() {
             return Ok(());
         }
         if let Some(machine) = self.nodes.get_mut(node) {

@@ -98,27 +98,8 @@ impl World {
 
     /// Applies a fault, unless it could destroy the last copy of data together with the earlier ones.
     pub(super) fn inject_if_safe(&mut self, kind: FaultKind, fault: FaultAction) {
-        if self.trace.is_enabled() {
-            self.trace.record(
-                self.queue.now(),
-                format_args!("fault {} {fault:?}", kind.name()),
-            );
-        }
-        let loses_disk = matches!(
-            fault,
-            FaultAction::Wipe { .. } | FaultAction::WipeZone { .. } | FaultAction::StaleDisk { .. }
-        );
-        if loses_disk && self.has_lost_disk() {
-            return;
-        }
-        if let FaultAction::WipeZone { nodes } = &fault
-            && !self.can_lose_zone_disks(nodes.first().map(|(node, _)| *node))
-        {
-            return;
-        }
-        if let FaultAction::Wipe { node, .. } | FaultAction::StaleDisk { node, .. } = &fault
-            && !self.can_members_lose_disk(*node)
-        {
+        self.note(format_args!("fault {} {fault:?}", kind.name()));
+        if !self.loss_budget().allows(&fault) {
             return;
         }
         if matches!(fault, FaultAction::WrongClocks { .. })
@@ -128,17 +109,12 @@ impl World {
             return;
         }
         if let FaultAction::FillDisk { node, .. } = &fault
-            && self.has_full_disk_in_zone(*node)
+            && self.nodes.has_full_disk_in_zone(*node)
         {
             return;
         }
         *self.stats.faults.entry(kind).or_default() += 1;
         self.apply_fault(fault);
-    }
-
-    /// Returns whether the run has already used up the one loss of data that every group survives.
-    pub(super) fn has_lost_disk(&self) -> bool {
-        !self.wiped.is_empty() || self.deaths.has_permanent_death() || self.has_rebuilds()
     }
 
     /// Applies a fault and schedules its remaining steps.
@@ -267,36 +243,10 @@ impl World {
         let lost = machine.crash();
         let boot = machine.boot;
         self.stats.batches_lost += u64::try_from(lost).unwrap_or(0);
-        if self.trace.is_enabled() {
-            self.trace.record(
-                self.queue.now(),
-                format_args!("crash n{} loses {lost} batches", node + 1),
-            );
-        }
+        self.note(format_args!("crash n{} loses {lost} batches", node + 1));
         self.queue
             .after(down_ns, Event::Fault(FaultStep::Restart { node, boot }));
-        self.disconnect_peers(node);
-    }
-
-    /// Returns whether the data survives the loss of all disks in the zone of `node`.
-    ///
-    /// This requires that every write is stored in two zones, and that no policy change in progress
-    /// makes this zone the home of a `snapshot` keyspace. The newest cluster metadata is enough to
-    /// decide this, because no client writes to the keyspace which that change creates until some
-    /// node has newer metadata.
-    fn can_lose_zone_disks(&self, node: Option<usize>) -> bool {
-        let keyspaces = self.observer.lineage();
-        let zone = node
-            .and_then(|node| self.nodes.get(node))
-            .map(|machine| machine.zone);
-        let successor = keyspaces.current_alter().map(|alter| alter.successor);
-        let home = successor.and_then(|successor| {
-            let policy = keyspaces.policy(successor)?;
-            policy.home.filter(|_| policy.mode == Mode::Snapshot)
-        });
-        keyspaces.serving_policy().mode == Mode::Sync
-            && (home.is_none() || home != zone)
-            && zone.is_none_or(|zone| self.can_members_lose_zone(zone))
+        self.nodes.disconnect(node);
     }
 
     /// Crashes a node and replaces its disk with an empty one.
@@ -308,7 +258,7 @@ impl World {
         self.crash(node, down_ns);
         if let Some(machine) = self.nodes.get_mut(node).filter(|machine| !machine.is_up()) {
             machine.lose_disk(&self.latest_catalog);
-            self.wiped.push(node);
+            self.losses.wiped.push(node);
             self.observer.record_disk_loss(node);
             if self.scenario.topology.nodes_per_zone == 1
                 && self.scenario.policy.mode == Mode::Async
@@ -340,7 +290,7 @@ impl World {
             FaultStep::SetSpace(node, condition) => {
                 return self.set_disk_condition(node, condition);
             }
-            FaultStep::RemoveDisk(node) if self.wiped.is_empty() && !self.is_healing => {
+            FaultStep::RemoveDisk(node) if self.losses.wiped.is_empty() && !self.is_healing => {
                 self.remove_disk(node);
             }
             FaultStep::SwapDisk { node, use_stale } if !self.is_healing => {
@@ -378,7 +328,7 @@ impl World {
         self.liveness.started_at = self.queue.now();
         self.network.heal_all();
         self.restore_value_files();
-        for machine in &mut self.nodes {
+        for machine in self.nodes.iter_mut() {
             machine.disk_slowdown = 1;
             machine.stall_ns = 0;
             machine.widen_snapshot_pages();

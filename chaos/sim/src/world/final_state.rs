@@ -32,10 +32,12 @@ impl World {
                 .retirement
                 .map(|retirement| zone_id(retirement.zone)),
         };
-        let zones = self.keyspace_zones();
+        let zones = self.keyspace().zones();
         let is_replica = |node: &usize| {
             let zone = self.scenario.topology.zone_of(*node);
-            zones.contains(&zone) && !self.is_mirror_zone(zone) && self.is_member(*node)
+            zones.contains(&zone)
+                && !self.keyspace().is_mirror_zone(zone)
+                && self.nodes.is_member(*node)
         };
         for node in (0..self.nodes.len()).filter(is_replica) {
             state.replicas.push(self.replica_state(node)?);
@@ -50,7 +52,7 @@ impl World {
     /// old home zone had not yet replicated to the promoted mirror.
     fn recovered_writes(&self, node: usize) -> Result<RecoveredWrites, Box<Violation>> {
         let mut recovered = RecoveredWrites::new();
-        for shard in (0..self.shards()).map(ShardId) {
+        for shard in (0..self.keyspace().shards()).map(ShardId) {
             let mut from = Some(Bytes::new());
             while let Some(first) = from.take() {
                 let query = Query::RecoveredWrites { shard, from: first };
@@ -81,7 +83,7 @@ impl World {
                 state.sets.insert(key.clone(), set);
             }
         }
-        for shard in (0..self.shards()).map(ShardId) {
+        for shard in (0..self.keyspace().shards()).map(ShardId) {
             if let ReadResult::Digest(digest) = self.query_engine(node, &Query::Digest { shard })? {
                 self.check_key_count(node, shard, digest.keys)?;
                 state.digests.push(digest);
@@ -124,7 +126,7 @@ impl World {
                 return Ok(());
             };
             for (key, _) in &keys {
-                check_own_key(self.queue.now(), key, shard, self.shards())?;
+                check_own_key(self.queue.now(), key, shard, self.keyspace().shards())?;
             }
             let Some((last, _)) = keys.last().filter(|_| more) else {
                 record_page(keys, state);
@@ -182,12 +184,12 @@ impl World {
         let shard = query.shard(|key| self.keys.shard_of(key));
         let machine = self
             .nodes
-            .get(self.replica_node(node, shard))
+            .get(self.keyspace().replica_node(node, shard))
             .ok_or_else(|| failed("no such node".to_string()))?;
         reads::serve(
             machine.disk.engine().as_ref(),
             self.observer.lineage().serving(),
-            Sharding::by_key(self.shards()),
+            Sharding::by_key(self.keyspace().shards()),
             query,
         )
         .map_err(|error| failed(error.to_string()))

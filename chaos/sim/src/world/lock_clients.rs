@@ -158,7 +158,7 @@ impl World {
     /// Schedules the first operation of each lock client. Scripted fault-injection experiments
     /// define their own workload, so they have no lock clients.
     pub(super) fn schedule_lock_clients(&mut self) {
-        if !self.scenario.script.is_empty() || self.scenario.workload.mix.is_some() {
+        if self.scenario.is_experiment() {
             return;
         }
         for client in 0..self.locks.clients.len() {
@@ -177,7 +177,7 @@ impl World {
         match state {
             LockClientState::Idle if self.is_healing => {}
             LockClientState::Idle => {
-                let node = self.nodes.get(self.first_node_in(zone));
+                let node = self.nodes.get(self.nodes.first_in(zone));
                 let stamp_ms = node.map_or(0, |node| node.clock.stamp_ms(now));
                 let acquire = self.locks.random_acquire(stamp_ms);
                 let deadline_ns = now + ACQUIRE_LIMIT_NS;
@@ -255,7 +255,7 @@ impl World {
         let lower = u64::try_from(index).unwrap_or(0) << 24 | (client.sent & 0xff_ffff);
         let (id, zone) = (LOCKS << 32 | lower, client.zone);
         client.pending = Some((id, now, None));
-        let node = self.pick_node_in(zone, choice);
+        let node = self.nodes.pick_in(zone, choice);
         let event = Event::Request {
             node,
             id,

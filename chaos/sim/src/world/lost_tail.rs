@@ -13,7 +13,7 @@ use super::event::Event;
 use super::faults::FaultStep;
 use crate::disk::DoomedTail;
 use crate::nemesis::{FaultAction, FaultKind};
-use crate::node::{SimNode, node_index};
+use crate::node::node_index;
 use crate::rng::{MS, RandomDraws, RngStreams, SEC};
 
 /// How long the leader depends on the victim before both crash.
@@ -72,7 +72,7 @@ impl World {
     /// Chooses a group and its victim. Also returns the most voters that the group can commit without.
     fn plan_tail_loss(&self) -> Option<(TailLoss, Vec<usize>)> {
         let mut rng = RngStreams::new(self.scenario.seed).stream("lost-tail", self.queue.now());
-        let catalog = self.newest_running_catalog();
+        let catalog = self.nodes.newest_catalog();
         let keyspace = catalog.keyspaces.get(&self.observer.lineage().serving())?;
         let group = rng.pick(&keyspace.groups)?;
         let mut voters: Vec<usize> = group
@@ -106,15 +106,15 @@ impl World {
     }
 
     fn can_lose_tail(&self, node: usize) -> bool {
-        let (catalog, id) = (self.newest_running_catalog(), self.node_id_of(node));
+        let (catalog, id) = (self.nodes.newest_catalog(), self.nodes.id_of(node));
         let is_alone = |group: &GroupRecord| group.voters.iter().all(|voter| voter.node() == id);
         let mut groups = catalog
             .keyspaces
             .values()
             .flat_map(|keyspace| &keyspace.groups);
-        self.nodes.get(node).is_some_and(SimNode::is_up)
-            && !self.has_lost_disk()
-            && self.can_members_lose_disk(node)
+        self.nodes.is_up(node)
+            && !self.loss_budget().has_lost_disk()
+            && self.loss_budget().can_members_lose_disk(node)
             && !groups.any(is_alone)
     }
 
@@ -133,8 +133,8 @@ impl World {
         self.stats.tails_lost += 1;
         self.crash(loss.victim, 20 * MS);
         self.crash(loss.leader, LEADER_DOWN_NS);
-        self.wiped.push(loss.victim);
-        self.node_with_lost_tail = Some(loss.victim);
+        self.losses.wiped.push(loss.victim);
+        self.losses.node_with_lost_tail = Some(loss.victim);
         self.observer.record_disk_loss(loss.victim);
     }
 }

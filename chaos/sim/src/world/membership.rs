@@ -10,51 +10,20 @@
 
 use std::sync::Arc;
 
-use meridian_causal::ZoneId;
 use meridian_core::api::node_requests::{NodeAdd, NodeRequest};
 use meridian_core::catalog::Catalog;
-use meridian_core::ids::{NodeId, ReplicaId};
+use meridian_core::ids::NodeId;
 
 use super::World;
 use super::event::Event;
 use super::faults::FaultStep;
 use crate::checkers::find_misplacement;
 use crate::membership_plan::{MachinesByMembership, MembershipChange, draw_membership_change};
-use crate::node::{SimNode, next_node_id, node_id, node_index, zone_id};
+use crate::node::{SimNode, next_node_id, node_index, zone_id};
 use crate::rng::{MS, RandomDraws};
 use crate::violation::CheckerResult;
 
 impl World {
-    /// Returns whether a machine is a member of the cluster.
-    pub(super) fn is_member(&self, node: usize) -> bool {
-        !self.absent.contains(&node)
-    }
-
-    /// Returns the machines of `zone` that are members of the cluster.
-    pub(super) fn nodes_in(&self, zone: usize) -> Vec<usize> {
-        let nodes = self.scenario.topology.nodes_of(zone);
-        nodes.filter(|node| self.is_member(*node)).collect()
-    }
-
-    /// Returns the first member of `zone`.
-    pub(super) fn first_node_in(&self, zone: usize) -> usize {
-        self.pick_node_in(zone, 0)
-    }
-
-    /// Returns the member of `zone` that the random number `choice` selects.
-    pub(super) fn pick_node_in(&self, zone: usize, choice: usize) -> usize {
-        let nodes = self.nodes_in(zone);
-        let index = choice.checked_rem(nodes.len()).unwrap_or(0);
-        let first = self.scenario.topology.nodes_of(zone).start;
-        nodes.get(index).copied().unwrap_or(first)
-    }
-
-    /// Returns the current node id of a machine, or its last id if it was removed.
-    pub(super) fn node_id_of(&self, node: usize) -> NodeId {
-        let machine = self.nodes.get(node);
-        machine.map_or_else(|| node_id(node), |machine| machine.id)
-    }
-
     /// Records that `node` has adopted the cluster metadata in `catalog`. Updates the set of nodes
     /// that it compares clocks with, and the newest catalog that the simulator knows.
     pub(super) fn track_catalog(&mut self, node: usize, catalog: &Arc<Catalog>) -> CheckerResult {
@@ -72,38 +41,6 @@ impl World {
         Ok(())
     }
 
-    /// Returns whether the cluster can survive the loss of `zone` despite membership changes: no
-    /// Raft group is being reconfigured, and a majority of the group that stores the cluster
-    /// metadata is in other zones.
-    pub(super) fn can_members_lose_zone(&self, zone: ZoneId) -> bool {
-        let voters = &self.latest_catalog.control_voters;
-        let is_in_other_zone = |voter: &&ReplicaId| {
-            let record = self.latest_catalog.nodes.get(&voter.node());
-            record.is_some_and(|record| record.zone != zone)
-        };
-        let surviving = voters.iter().filter(is_in_other_zone).count();
-        !self.scenario.changes_members
-            || self.latest_catalog.members.reconfigurations.is_empty()
-                && 2 * surviving > voters.len()
-    }
-
-    /// Returns whether the cluster can survive the loss of the disk of `node` despite membership
-    /// changes: other nodes have all of its data, and no replica is being moved.
-    pub(super) fn can_members_lose_disk(&self, node: usize) -> bool {
-        let (newest, id) = (&self.latest_catalog, self.node_id_of(node));
-        let is_local = |voter: &&ReplicaId| voter.node() == id;
-        let local_voters = newest.control_voters.iter().filter(is_local).count();
-        let keyspaces = newest.keyspaces.values();
-        let mut groups = keyspaces.flat_map(|keyspace| &keyspace.groups);
-        let is_sole_voter = groups.any(|group| {
-            group.voters.len() == 1 && group.voters.iter().any(|voter| is_local(&voter))
-        });
-        !self.scenario.changes_members
-            || !is_sole_voter
-                && newest.pending_moves() == 0
-                && 2 * local_voters < newest.control_voters.len()
-    }
-
     /// Starts and shuts down machines so that they match the list of nodes in the newest cluster
     /// metadata.
     pub(super) fn sync_machines(&mut self) {
@@ -115,8 +52,8 @@ impl World {
             let ids = self.latest_catalog.nodes.keys().copied();
             let id = ids.filter(|id| node_index(*id) == node).max();
             match id {
-                Some(id) if !self.is_member(node) => self.add_machine(node, id),
-                None if self.is_member(node) && !self.defer_removal(node) => {
+                Some(id) if !self.nodes.is_member(node) => self.add_machine(node, id),
+                None if self.nodes.is_member(node) && !self.defer_removal(node) => {
                     self.remove_machine(node);
                 }
                 Some(_) | None => {}
@@ -125,7 +62,7 @@ impl World {
     }
 
     fn add_machine(&mut self, node: usize, id: NodeId) {
-        self.absent.remove(&node);
+        self.nodes.absent.remove(&node);
         let boot = self.nodes.get(node).map_or(0, |machine| machine.boot + 1);
         if let Some(machine) = self.nodes.get_mut(node) {
             *machine = SimNode::new_joiner(node, id, boot, &self.scenario, &self.latest_catalog);
@@ -139,7 +76,7 @@ impl World {
     /// Shuts down a machine permanently and wipes its disk, after its node was removed from the
     /// cluster.
     pub(super) fn remove_machine(&mut self, node: usize) {
-        self.absent.insert(node);
+        self.nodes.absent.insert(node);
         self.crash(node, 0);
         if let Some(machine) = self.nodes.get_mut(node) {
             machine.wipe();
@@ -153,8 +90,8 @@ impl World {
         let catalog = Arc::clone(&self.latest_catalog);
         let mut nodes = MachinesByMembership::default();
         for node in 0..self.nodes.len() {
-            let is_draining = catalog.members.draining.contains(&self.node_id_of(node));
-            let list = match (self.is_member(node), is_draining) {
+            let is_draining = catalog.members.draining.contains(&self.nodes.id_of(node));
+            let list = match (self.nodes.is_member(node), is_draining) {
                 (false, _) => &mut nodes.absent,
                 (true, true) => &mut nodes.draining,
                 (true, false) => &mut nodes.active,
@@ -163,7 +100,7 @@ impl World {
         }
         let change = draw_membership_change(&nodes, &mut self.rng)?;
         let name = |node: usize| {
-            let record = catalog.nodes.get(&self.node_id_of(node));
+            let record = catalog.nodes.get(&self.nodes.id_of(node));
             record.map(|record| record.name.clone())
         };
         Some(match change {

@@ -27,10 +27,10 @@ impl World {
         let mut rng = RngStreams::new(self.scenario.seed).stream("releases", 0);
         let last = self.scenario.duration_ns.saturating_sub(5 * SEC);
 
-        let absent = &self.absent;
-        let is_member = |(node, _): &(usize, &mut SimNode)| !absent.contains(node);
-        for (node, machine) in self.nodes.iter_mut().enumerate().filter(is_member) {
-            machine.set_feature_level(FeatureLevel::FLOOR);
+        for node in self.nodes.members().collect::<Vec<_>>() {
+            if let Some(machine) = self.nodes.get_mut(node) {
+                machine.set_feature_level(FeatureLevel::FLOOR);
+            }
             let at = rng.between(3 * SEC, last.max(4 * SEC));
             self.queue.at(at, Event::SwitchRelease { node });
         }
@@ -45,7 +45,7 @@ impl World {
         let is_old = |machine: &SimNode| machine.feature_level() < FeatureLevel::NEWEST;
         let others = self.nodes.iter().enumerate();
         let another_is_old = others
-            .filter(|(other, _)| *other != node && self.is_member(*other))
+            .filter(|(other, _)| *other != node && self.nodes.is_member(*other))
             .any(|(_, machine)| is_old(machine));
         let Some(machine) = self.nodes.get(node) else {
             return;
@@ -96,7 +96,7 @@ impl World {
     /// announce the feature level that they support.
     pub(super) fn connect_peers(&mut self, node: usize) -> CheckerResult {
         for other in 0..self.nodes.len() {
-            let is_up = self.nodes.get(other).is_some_and(SimNode::is_up);
+            let is_up = self.nodes.is_up(other);
             if other != node && is_up {
                 self.announce_release(other, node)?;
                 self.announce_release(node, other)?;
@@ -111,27 +111,15 @@ impl World {
             level,
             ..VersionAnnouncement::default()
         });
-        let node = self.node_id_of(from);
+        let node = self.nodes.id_of(from);
         self.push_input(to, 0, Input::VersionAnnounced { node, announcement })
-    }
-
-    /// Notifies all running nodes that their links to the crashed `node` are closed.
-    pub(super) fn disconnect_peers(&mut self, node: usize) {
-        let closed = Input::VersionAnnounced {
-            node: self.node_id_of(node),
-            announcement: None,
-        };
-        for machine in self.nodes.iter_mut().filter(|machine| machine.is_up()) {
-            // The core processes this together with its next input.
-            machine.push(0, closed.clone());
-        }
     }
 
     /// Describes a node or Raft group that has not reached the newest feature level, if there is
     /// one. Called after all nodes have been upgraded.
     pub(super) fn pending_upgrade(&self) -> Option<String> {
         let machines = self.nodes.iter().enumerate();
-        for (node, machine) in machines.filter(|(node, _)| self.is_member(*node)) {
+        for (node, machine) in machines.filter(|(node, _)| self.nodes.is_member(*node)) {
             let catalog = machine.catalog()?;
             if catalog.level < FeatureLevel::NEWEST {
                 let level = catalog.level;

@@ -31,14 +31,17 @@ mod event;
 mod event_loop;
 mod faults;
 mod final_state;
+mod keyspace;
 mod liveness;
 mod lock_clients;
+mod losses;
 mod lost_tail;
 mod membership;
 mod mirror_move_check;
 mod mixed_versions;
 mod node_deaths;
 mod node_loads;
+mod nodes;
 mod operators;
 mod partial_partition;
 mod quotas;
@@ -61,121 +64,33 @@ mod zone_retirement;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_core::catalog::{Catalog, Keyspace};
 use meridian_core::ids::KeyspaceId;
 use meridian_core::{Input, Outputs};
 
-use crate::backup::BackupCounts;
 use crate::checkers::RunObserver;
 use crate::client::{KeyValueClient, WorkloadKeys};
-use crate::disaster::RecoveryCounts;
 use crate::event_queue::EventQueue;
 use crate::forward_deliveries::ForwardDeliveries;
 use crate::history::{ClientAction, OperationHistory, level_name};
-use crate::keyspace_history::PolicyChangeCounts;
-use crate::mark_counts::MarkCounts;
-use crate::nemesis::{FaultKind, Nemesis};
+use crate::nemesis::Nemesis;
 use crate::network::Network;
-use crate::node::SimNode;
 use crate::replication_lag::EffectArrivals;
 use crate::rng::RngStreams;
+use crate::run_result::{RunResult, RunStats};
 use crate::scenario::Scenario;
 use crate::trace::TraceWriter;
 use crate::transact::TxnClient;
 use crate::transact::anomaly_checks::{TxnRecord, count_by_status};
 use crate::violation::{CheckerResult, Violation};
-use crate::zone_loss::ZoneLossCounts;
 use event::Event;
-
-/// Statistics about a run, for reports.
-#[derive(Clone, Debug, Default)]
-pub struct RunStats {
-    /// Number of events handled.
-    pub events: u64,
-    /// Number of messages delivered.
-    pub messages: u64,
-    /// The cluster's feature level when its last node was upgraded, if the run had an upgrade.
-    pub upgraded_from: Option<FeatureLevel>,
-    /// Number of operations that succeeded: writes that took effect and reads that returned a
-    /// result.
-    pub ok: u64,
-    /// Number of operations that definitely had no effect.
-    pub fail: u64,
-    /// Number of operations whose outcome is unknown.
-    pub info: u64,
-    /// Number of injected faults, by kind.
-    pub faults: BTreeMap<FaultKind, u64>,
-    /// Number of transactions, by outcome.
-    pub transactions: BTreeMap<&'static str, u64>,
-    /// For each read consistency level, the number of reads with a session token that succeeded and
-    /// the number that did not.
-    pub levels: BTreeMap<&'static str, (u64, u64)>,
-    /// How often each mark of the core was reached and struck.
-    pub marks: MarkCounts,
-    /// Number of write batches lost in crashes.
-    pub batches_lost: u64,
-    /// Number of disks that have lost the synced end of their journal.
-    pub tails_lost: u64,
-    /// Number of disks that were destroyed during a restore.
-    pub restore_disks_lost: u64,
-    /// Number of anti-entropy rounds started.
-    pub anti_entropy_rounds: u64,
-    /// Number of Raft snapshots installed.
-    pub snapshots: u64,
-    /// Number of responses from read-only mirrors that the checkers verified.
-    pub mirror_reads: u64,
-    /// Number of distinct mirror generations from which responses were checked, counted once per
-    /// zone.
-    pub generations: u64,
-    /// The outcomes of the keyspace's alters (changes of its replication policy).
-    pub alters: PolicyChangeCounts,
-    /// Statistics about the backups.
-    pub backups: BackupCounts,
-    /// Number of locks that clients acquired.
-    pub locks: u64,
-    /// Number of cached keys whose value was found to have changed, and that an invalidation
-    /// message therefore had to list.
-    pub keys_invalidated: u64,
-    /// Number of events that watchers received.
-    pub watch_events: u64,
-    /// Number of requests rejected with `DISK_FULL`.
-    pub disk_full_errors: u64,
-    /// Number of stored values in which a byte was flipped.
-    pub values_damaged: u64,
-    /// Number of reads and log entries that failed on a corrupted value.
-    pub damage_found: u64,
-    /// Number of times that a replica became the leader of its Raft group.
-    pub leaders: u64,
-    /// Number of times that the cluster marked a node as dead.
-    pub nodes_marked_dead: u64,
-    /// Number of pages that scrubs compared between two replicas.
-    pub pages_compared: u64,
-    /// Number of damaged nodes that discarded their store.
-    pub rebuilds: u64,
-    /// Number of damaged values that were repaired in place.
-    pub values_repaired: u64,
-    /// Number of nodes that died and never returned.
-    pub permanent_deaths: u64,
-    /// The results of recoveries from the loss of a quorum.
-    pub recoveries: RecoveryCounts,
-    /// The transactions of zones that were destroyed.
-    pub zone_losses: ZoneLossCounts,
-    /// The number of times that a valid read lease was checked.
-    pub read_leases: u64,
-    /// The simulated duration of the run in nanoseconds, including the time to converge after the
-    /// faults were healed.
-    pub simulated_ns: u64,
-    /// The time that the cluster took to converge, in nanoseconds.
-    pub settled_ns: u64,
-}
 
 /// The complete state of a simulation run in progress.
 #[derive(Debug)]
 pub struct World {
     scenario: Scenario,
     queue: EventQueue<Event>,
-    nodes: Vec<SimNode>,
+    nodes: nodes::Nodes,
     network: Network,
     forwards: ForwardDeliveries,
     wan: wan_faults::WanFaults,
@@ -200,8 +115,7 @@ pub struct World {
     out: Outputs,
     rng: rand::rngs::SmallRng,
     is_healing: bool,
-    /// Machines that are not currently members of the cluster.
-    absent: BTreeSet<usize>,
+
     /// Machines that have no power, and so do not restart. `pending_removal` lists the machines that will
     /// soon learn that they were removed from the cluster.
     powered_off: BTreeSet<usize>,
@@ -214,10 +128,7 @@ pub struct World {
     /// is the catalog revision for which machines were last started and stopped.
     latest_catalog: Arc<Catalog>,
     synced_revision: u64,
-    /// The nodes that lost their disks.
-    wiped: Vec<usize>,
-    /// The one of them that has lost only the end of its journal.
-    node_with_lost_tail: Option<usize>,
+    losses: losses::Losses,
     stale_disks: stale_disks::StaleDiskState,
     /// The time at which the current `WrongClocks` fault ends. Until then, some wall clock may be
     /// wrong.
@@ -257,26 +168,6 @@ fn sharding_catalog(scenario: &Scenario) -> Catalog {
     }
 }
 
-/// The result of a finished run.
-#[derive(Debug)]
-pub struct RunResult {
-    /// Statistics about the run.
-    pub stats: RunStats,
-    /// The clients' operations and their outcomes.
-    pub history: OperationHistory,
-    /// The transactions of the run, in the order in which they ended.
-    pub records: Vec<TxnRecord>,
-    /// The first keyspace that was created by promoting a mirror to be the home zone, if any.
-    pub promoted: Option<KeyspaceId>,
-    /// The guarantee that was violated, if any.
-    pub violation: Option<Box<Violation>>,
-    /// The trace of the run. The caller must flush it.
-    pub trace: TraceWriter,
-    /// The time at which each replicated write reached each zone. Recorded only in runs with
-    /// scripted faults.
-    pub arrivals: Option<EffectArrivals>,
-}
-
 impl World {
     /// Creates the simulated cluster, network and clients for `scenario`, in their state before the
     /// first event.
@@ -285,9 +176,7 @@ impl World {
         let topology = scenario.topology;
         Self {
             queue: EventQueue::default(),
-            nodes: (0..topology.nodes())
-                .map(|node| SimNode::new(node, &scenario, streams))
-                .collect(),
+            nodes: nodes::Nodes::new(&scenario, streams),
             network: Network::new(&scenario, streams),
             forwards: ForwardDeliveries::default(),
             zone_copies: zone_copies::ZoneCopyState::new(streams),
@@ -310,15 +199,14 @@ impl World {
             out: Outputs::default(),
             rng: streams.stream("world", 0),
             is_healing: false,
-            absent: scenario.absent.clone(),
+
             powered_off: BTreeSet::new(),
             pending_removal: BTreeSet::new(),
             skipped_ms: 0,
             highest_cluster_time_ms: 0,
             latest_catalog: Arc::default(),
             synced_revision: 0,
-            wiped: Vec::new(),
-            node_with_lost_tail: None,
+            losses: losses::Losses::default(),
             stale_disks: stale_disks::StaleDiskState::default(),
             clocks_wrong_until: 0,
             deferred_check: Ok(()),
@@ -408,7 +296,7 @@ impl World {
             "scenario: {} cores={} shards={} {:?} {:?}",
             scenario.topology, scenario.cores, scenario.shards, scenario.bounds, scenario.network
         ));
-        for node in &self.nodes {
+        for node in self.nodes.iter() {
             violation.details.push(format!(
                 "node {} zone {} up={} boot-number={} unsynced-write-batches={}",
                 node.id,
@@ -418,6 +306,30 @@ impl World {
                 node.disk.unsynced()
             ));
         }
+    }
+
+    const fn keyspace(&self) -> keyspace::KeyspaceView<'_> {
+        keyspace::KeyspaceView {
+            scenario: &self.scenario,
+            nodes: &self.nodes,
+            lineage: self.observer.lineage(),
+            latest_catalog: &self.latest_catalog,
+        }
+    }
+
+    fn loss_budget(&self) -> losses::LossBudget<'_> {
+        losses::LossBudget {
+            losses: &self.losses,
+            scenario: &self.scenario,
+            nodes: &self.nodes,
+            lineage: self.observer.lineage(),
+            latest_catalog: &self.latest_catalog,
+        }
+    }
+
+    /// Adds a line to the trace.
+    fn note(&mut self, line: std::fmt::Arguments<'_>) {
+        self.trace.record(self.queue.now(), line);
     }
 
     fn push_input(&mut self, node: usize, core: usize, input: Input) -> CheckerResult {

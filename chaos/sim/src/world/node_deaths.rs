@@ -45,10 +45,6 @@ struct Outage {
 pub(super) struct DeathFaults {
     rng: SmallRng,
     outage: Option<Outage>,
-    /// The machine that never returns.
-    permanent: Option<usize>,
-    /// Whether the operator has begun to drain the machine that never returns.
-    is_removing: bool,
 }
 
 impl DeathFaults {
@@ -56,14 +52,7 @@ impl DeathFaults {
         Self {
             rng: streams.stream("deaths", 0),
             outage: None,
-            permanent: None,
-            is_removing: false,
         }
-    }
-
-    /// Returns whether a node has died permanently. No disk may be lost after that.
-    pub(super) const fn has_permanent_death(&self) -> bool {
-        self.permanent.is_some()
     }
 }
 
@@ -98,7 +87,7 @@ impl World {
         let rng = &mut self.deaths.rng;
         let (node, kind) = (rng.index(self.nodes.len()), rng.index(8));
         let for_ns = (plan.dead_after_ms + rng.between(0, 12_000)) * MS;
-        if !self.is_member(node) || self.deaths.permanent == Some(node) {
+        if !self.nodes.is_member(node) || self.losses.dead_node == Some(node) {
             return;
         }
         let now = self.queue.now();
@@ -111,9 +100,9 @@ impl World {
                 let zone = self.scenario.topology.zone_of(node);
                 return self.apply_fault(self.nemesis.isolate_zone(zone, for_ns));
             }
-            1 => self.request_hold(self.node_id_of(node), Some(ENDLESS_HOLD)),
+            1 => self.request_hold(self.nodes.id_of(node), Some(ENDLESS_HOLD)),
             2..=4 if self.can_die_permanently(plan) => {
-                self.deaths.permanent = Some(node);
+                self.losses.dead_node = Some(node);
                 self.stats.permanent_deaths += 1;
                 return self.power_off(node);
             }
@@ -129,10 +118,10 @@ impl World {
 
     /// Returns whether every shard survives the permanent loss of any one node.
     fn can_die_permanently(&self, plan: NodeDeaths) -> bool {
-        self.deaths.permanent.is_none()
+        self.losses.dead_node.is_none()
             && !plan.with_member_changes
             && !plan.with_rebuilds
-            && self.wiped.is_empty()
+            && self.losses.wiped.is_empty()
             && self.scenario.topology.nodes_per_zone > 2
             && self.latest_catalog.revision > 0
     }
@@ -180,7 +169,7 @@ impl World {
         let before = &self.latest_catalog;
         let marked = catalog.failures.dead.difference(&before.failures.dead);
         self.stats.nodes_marked_dead += u64::try_from(marked.count()).unwrap_or(0);
-        let may_shrink = plan.with_member_changes || self.deaths.is_removing;
+        let may_shrink = plan.with_member_changes || self.losses.is_removing_dead_node;
         let lowered = find_lowered_replica_count(before, catalog).filter(|_| !may_shrink);
         match lowered.or_else(|| find_mark_under_hold(before, catalog)) {
             Some(message) => Err(Violation::new("replacement", self.queue.now(), message)),
@@ -196,12 +185,16 @@ impl World {
             self.end_holds();
             return Some("a maintenance hold has not ended".to_owned());
         }
-        let Some(node) = self.deaths.permanent.filter(|node| self.is_member(*node)) else {
+        let Some(node) = self
+            .losses
+            .dead_node
+            .filter(|node| self.nodes.is_member(*node))
+        else {
             let dead = self.latest_catalog.failures.dead.first()?;
             return Some(format!("node {dead} is back, but is still marked as dead"));
         };
-        let (id, catalog) = (self.node_id_of(node), &self.latest_catalog);
-        if !self.deaths.is_removing {
+        let (id, catalog) = (self.nodes.id_of(node), &self.latest_catalog);
+        if !self.losses.is_removing_dead_node {
             if !catalog.is_dead(id) {
                 return Some(format!("the dead node {id} is not marked as dead"));
             }
@@ -209,7 +202,7 @@ impl World {
                 return Some(problem);
             }
         }
-        self.deaths.is_removing = true;
+        self.losses.is_removing_dead_node = true;
         let name = catalog.nodes.get(&id)?.name.clone();
         self.request_node_change(if catalog.members.draining.contains(&id) {
             NodeRequest::Remove { name }

@@ -17,6 +17,7 @@ impl World {
     /// May report the load of `node`, if its catalog has another. Called on each tick.
     pub(super) fn tick_load(&mut self, node: usize) {
         let catalog = self
+            .nodes
             .catalog_of(node)
             .filter(|_| !self.scenario.is_steady && !self.is_healing);
         let Some(catalog) = catalog.filter(|catalog| catalog.revision > 0) else {

@@ -11,8 +11,8 @@ use rand::rngs::SmallRng;
 
 use super::World;
 use super::event::Event;
+use super::keyspace::KEYSPACE_NAME;
 use super::request_ids::OPERATOR;
-use super::request_translation::KEYSPACE_NAME;
 use crate::nemesis::FaultKind;
 use crate::node::zone_id;
 use crate::operator_plan::{self, OperatorAction};
@@ -67,7 +67,7 @@ impl World {
         let topology = self.scenario.topology;
         let node = self.operator.rng.index(topology.nodes());
         let zone = topology.zone_of(node);
-        let node = self.pick_node_in(zone, node);
+        let node = self.nodes.pick_in(zone, node);
         if action == OperatorAction::ChangeMembers {
             if let Some(change) = self.next_membership_request() {
                 self.record_operator_attempt(FaultKind::ChangeMembers, attempt);
@@ -75,7 +75,7 @@ impl World {
             }
             return;
         }
-        let policy = self.policy_in(zone);
+        let policy = self.keyspace().policy_in(zone);
         let change = match action {
             OperatorAction::Alter(_) => AlterAction::Change(operator_plan::draw_policy_change(
                 self.scenario.data_topology(),
@@ -84,7 +84,7 @@ impl World {
                 &mut self.operator.rng,
             )),
             OperatorAction::Split(factor) => {
-                let shards = self.shards() * factor;
+                let shards = self.keyspace().shards() * factor;
                 if shards > SPLIT_SHARDS_MAX {
                     return;
                 }
@@ -160,13 +160,7 @@ impl World {
         action: OperatorAction,
         request: Request,
     ) {
-        if self.trace.is_enabled() {
-            let now = self.queue.now();
-            self.trace.record(
-                now,
-                format_args!("operator asks n{}: {request:?}", node + 1),
-            );
-        }
+        self.note(format_args!("operator asks n{}: {request:?}", node + 1));
         self.operator.sent += 1;
         let id = (OPERATOR << 32) | self.operator.sent;
         self.operator.pending = Some((id, action));
@@ -190,11 +184,7 @@ impl World {
         else {
             return;
         };
-        if self.trace.is_enabled() {
-            let now = self.queue.now();
-            self.trace
-                .record(now, format_args!("operator is answered: {result:?}"));
-        }
+        self.note(format_args!("operator is answered: {result:?}"));
         let should_retry = match result {
             None => true,
             Some(Ok(_)) => false,

@@ -36,9 +36,12 @@ impl World {
     /// Starts the partial partition, if the scenario has one. Must be called after all other faults
     /// are healed.
     pub(super) fn start_partial_partition(&mut self) {
-        let is_formed = |node| self.catalog_of(node).is_some_and(|own| own.revision > 0);
-        let mut members = (0..self.nodes.len()).filter(|node| self.is_member(*node));
-        let has_cluster = self.latest_catalog.revision > 0 || members.all(is_formed);
+        let is_formed = |node| {
+            self.nodes
+                .catalog_of(node)
+                .is_some_and(|own| own.revision > 0)
+        };
+        let has_cluster = self.latest_catalog.revision > 0 || self.nodes.members().all(is_formed);
         if !self.scenario.ends_partitioned || !has_cluster {
             return;
         }
@@ -66,13 +69,13 @@ impl World {
         let mut rng = RngStreams::new(self.scenario.seed).stream("cut-link", 0);
         let topology = self.scenario.topology;
         let mut zones: Vec<usize> = (0..usize::from(topology.zones)).collect();
-        zones.retain(|zone| !self.nodes_in(*zone).is_empty());
+        zones.retain(|zone| !self.nodes.in_zone(*zone).is_empty());
 
-        let members = || (0..self.nodes.len()).filter(|node| self.is_member(*node));
+        let members = || self.nodes.members();
         let knows_all = |node| {
-            self.catalog_of(node).is_some_and(|catalog| {
+            self.nodes.catalog_of(node).is_some_and(|catalog| {
                 catalog.revision > 0
-                    && members().all(|other| catalog.nodes.contains_key(&self.node_id_of(other)))
+                    && members().all(|other| catalog.nodes.contains_key(&self.nodes.id_of(other)))
             })
         };
         if zones.len() < 3 || !rng.chance(ZONE_LINK_SHARE) || !members().all(knows_all) {
@@ -111,7 +114,7 @@ impl World {
         let mut rng = RngStreams::new(self.scenario.seed).stream("cut-off", 0);
         let zones = 0..usize::from(self.scenario.topology.zones);
         let mut zones: Vec<usize> = zones
-            .filter(|zone| self.nodes_in(*zone).len() > 1)
+            .filter(|zone| self.nodes.in_zone(*zone).len() > 1)
             .collect();
         let count = if rng.chance(TWO_NODES_SHARE) { 2 } else { 1 };
         for _ in 0..count.min(zones.len()) {
@@ -119,12 +122,15 @@ impl World {
             let victim = self
                 .aimed
                 .last_victim
-                .filter(|node| self.nodes_in(zone).contains(node));
+                .filter(|node| self.nodes.in_zone(zone).contains(node));
             // Leaders gather on one node, and only they replicate to other zones.
             let leader = self.first_shard_leader_in(zone);
             let node = victim
                 .or_else(|| leader.filter(|_| rng.chance(LEADER_SHARE)))
-                .unwrap_or_else(|| self.pick_node_in(zone, rng.index(self.nodes_in(zone).len())));
+                .unwrap_or_else(|| {
+                    self.nodes
+                        .pick_in(zone, rng.index(self.nodes.in_zone(zone).len()))
+                });
             let links = self.choose_links_to_cut(node, &mut rng);
             if !self.has_relay(node) {
                 continue;
@@ -137,7 +143,7 @@ impl World {
 
     /// Returns the node of `zone` that leads the first shard, if the zone's nodes know of one.
     fn first_shard_leader_in(&self, zone: usize) -> Option<usize> {
-        let (serving, members) = (self.observer.lineage().serving(), self.nodes_in(zone));
+        let (serving, members) = (self.observer.lineage().serving(), self.nodes.in_zone(zone));
         let leader_of = |node: &usize| self.nodes.get(*node)?.leader_of(serving, ShardId(0));
         let mut leaders = members.iter().filter_map(leader_of).map(node_index);
         leaders.find(|leader| members.contains(leader))
@@ -149,17 +155,21 @@ impl World {
     /// Other nodes are not guaranteed to stay reachable in a partial partition
     /// (`docs/internals/membership.md`).
     fn has_relay(&self, node: usize) -> bool {
-        let catalog = |node| self.catalog_of(node).filter(|found| found.revision > 0);
+        let catalog = |node| {
+            self.nodes
+                .catalog_of(node)
+                .filter(|found| found.revision > 0)
+        };
         let knows = |other: usize| match catalog(node) {
-            Some(own) => own.nodes.contains_key(&self.node_id_of(other)),
+            Some(own) => own.nodes.contains_key(&self.nodes.id_of(other)),
             None => self.nodes.get(node).is_some_and(SimNode::is_joiner),
         };
-        let neighbors = self.nodes_in(self.scenario.topology.zone_of(node));
+        let neighbors = self.nodes.in_zone(self.scenario.topology.zone_of(node));
         let mut neighbors = neighbors.into_iter().filter(|other| *other != node);
         let is_known_to_all = |other: usize| {
-            let members = (0..self.nodes.len()).filter(|member| self.is_member(*member));
+            let members = self.nodes.members();
             let mut catalogs = members.filter_map(catalog);
-            catalogs.all(|found| found.nodes.contains_key(&self.node_id_of(other)))
+            catalogs.all(|found| found.nodes.contains_key(&self.nodes.id_of(other)))
         };
         neighbors.any(|other| catalog(other).is_some() && knows(other) && is_known_to_all(other))
     }

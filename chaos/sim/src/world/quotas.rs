@@ -9,7 +9,7 @@ use meridian_core::api::request::{ControlRequest, Request};
 use meridian_core::catalog::quotas::QuotaChange;
 
 use super::World;
-use super::request_translation::KEYSPACE_NAME;
+use super::keyspace::KEYSPACE_NAME;
 use crate::rng::{MS, RandomDraws, RngStreams};
 
 const QUOTA_BYTES: u64 = 1 << 20;
@@ -23,7 +23,10 @@ const EXCEEDED_SHARE: f64 = 0.25;
 impl World {
     /// Reports the keyspace's size to `node`, or requests the quota if there is none yet. Called on each tick.
     pub(super) fn tick_quota(&mut self, node: usize) {
-        let catalog = self.catalog_of(node).filter(|_| self.scenario.has_quota);
+        let catalog = self
+            .nodes
+            .catalog_of(node)
+            .filter(|_| self.scenario.has_quota);
         let Some(catalog) = catalog.filter(|catalog| catalog.revision > 0) else {
             return;
         };

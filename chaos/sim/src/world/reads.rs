@@ -79,7 +79,7 @@ impl World {
             .extract_if(.., |delayed| delayed.place == (node, core));
         for delayed in due.collect::<Vec<_>>() {
             let is_checked =
-                delayed.had_lasting_version && self.live_cores(node, delayed.boot).is_some();
+                delayed.had_lasting_version && self.nodes.live_cores(node, delayed.boot).is_some();
             if is_checked
                 && self
                     .key_state(node, core, &delayed.read)
@@ -105,6 +105,7 @@ impl World {
         read: ReleasedRead,
     ) -> CheckerResult {
         let result = self
+            .nodes
             .live_cores(node, boot)
             .and_then(|_| self.execute(node, core, &read));
         match result {
@@ -135,7 +136,8 @@ impl World {
         let known = machine
             .catalog()
             .and_then(|catalog| catalog.sharding_of(read.keyspace));
-        let sharding = known.unwrap_or_else(|| Sharding::by_key(self.shards_of(read.keyspace)));
+        let sharding =
+            known.unwrap_or_else(|| Sharding::by_key(self.keyspace().shards_of(read.keyspace)));
         Some(machine.serve_read(core, read, sharding))
     }
 

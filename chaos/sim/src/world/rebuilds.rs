@@ -80,11 +80,6 @@ impl ScrubState {
 }
 
 impl World {
-    /// Returns whether values are damaged permanently in this run, so that nodes are rebuilt.
-    pub(super) fn has_rebuilds(&self) -> bool {
-        self.scenario.deaths.is_some_and(|plan| plan.with_rebuilds)
-    }
-
     pub(super) fn schedule_scrub_step(&mut self) {
         if self.scenario.deaths.is_some() {
             self.queue.after(STEP_NS, Event::Fault(FaultStep::Scrub));
@@ -93,7 +88,7 @@ impl World {
 
     pub(super) fn run_scrub_step(&mut self) -> CheckerResult {
         self.schedule_scrub_step();
-        if self.has_rebuilds() && !self.is_healing && self.scrub.rng.chance(0.02) {
+        if self.scenario.has_rebuilds() && !self.is_healing && self.scrub.rng.chance(0.02) {
             self.damage_nodes()?;
         }
         for node in 0..self.nodes.len() {
@@ -169,7 +164,7 @@ impl World {
         if self.is_healing {
             return None;
         }
-        let (catalog, id) = (self.catalog_of(node)?, self.node_id_of(node));
+        let (catalog, id) = (self.nodes.catalog_of(node)?, self.nodes.id_of(node));
         let groups = catalog
             .keyspaces
             .values()
@@ -192,7 +187,7 @@ impl World {
         let reports = machines.filter_map(|(node, machine)| {
             let (health, is_damaged) = (
                 machine.replica_health()?,
-                self.corruption.is_reported_by(node),
+                self.nodes.reporting_damage.contains(&node),
             );
             Some((machine.id, NodeReport { health, is_damaged }))
         });
@@ -200,7 +195,8 @@ impl World {
     }
 
     fn request_rebuild(&mut self, node: usize) {
-        let (Some(catalog), Some(machine)) = (self.catalog_of(node), self.nodes.get(node)) else {
+        let (Some(catalog), Some(machine)) = (self.nodes.catalog_of(node), self.nodes.get(node))
+        else {
             return;
         };
         let (id, boot, at_ms) = (
@@ -209,7 +205,7 @@ impl World {
             machine.clock.now(self.queue.now()).wall_ms,
         );
         let is_needed =
-            self.corruption.is_reported_by(node) || catalog.rebuilding_node() == Some(id);
+            self.nodes.reporting_damage.contains(&node) || catalog.rebuilding_node() == Some(id);
         let scrub = self.scrub.nodes.entry(node).or_default();
         if !is_needed {
             scrub.blocked_steps = 0;
@@ -293,7 +289,7 @@ impl World {
 
     /// Restarts `node` with an empty store, unless it has restarted since its grant.
     pub(super) fn discard_store(&mut self, node: usize, boot: u64) {
-        if self.live_cores(node, boot).is_some() {
+        if self.nodes.live_cores(node, boot).is_some() {
             self.stats.rebuilds += 1;
             self.scrub.damaged.insert(node, false);
             self.wipe(node, 100 * MS);

@@ -10,18 +10,17 @@
 //! * makes some writes to an `async` keyspace wait until two zones have them;
 //! * converts a TTL into an expiry time.
 
-use std::sync::Arc;
-
 use meridian_causal::ZoneId;
 use meridian_core::api::backup::BackupRequest;
 use meridian_core::api::field_selection::FieldSelection;
 use meridian_core::api::request::{
     DriverRequest, LocalRequest, Query, ReadLevel, Request, ShardRequest, WriteKind,
 };
-use meridian_core::catalog::{Catalog, Keyspace, Mode, Policy};
+use meridian_core::catalog::{Catalog, Keyspace, Mode};
 use meridian_core::ids::KeyspaceId;
 
 use super::World;
+use super::keyspace::KEYSPACE_NAME;
 use super::request_ids::{split_attempt_id, split_txn_id};
 use crate::key_prefixes::RATE_LIMIT_KEY;
 use crate::node::zone_id;
@@ -32,48 +31,7 @@ use crate::transact::read_stamps::ShardLogIds;
 /// replaced keyspace, to simulate outdated routing.
 const STALE_ROUTE_EVERY: u64 = 8;
 
-/// The name of the keyspace that a run uses.
-pub(super) const KEYSPACE_NAME: &str = "default";
-
 impl World {
-    /// Returns the catalog that `node` has, or `None` if the node is down.
-    pub(super) fn catalog_of(&self, node: usize) -> Option<Arc<Catalog>> {
-        self.nodes.get(node)?.catalog()
-    }
-
-    /// Returns the shard count of the keyspace that has the name in the newest catalog.
-    pub(super) fn shards(&self) -> u16 {
-        self.shards_of(self.observer.lineage().serving())
-    }
-
-    /// Returns the shard count of one keyspace of the lineage.
-    pub(super) fn shards_of(&self, keyspace: KeyspaceId) -> u16 {
-        self.observer
-            .lineage()
-            .shards(keyspace)
-            .unwrap_or(self.scenario.shards)
-    }
-
-    /// Returns the keyspace's replication policy according to the first node of `zone`, or the
-    /// scenario's initial policy if that node does not know the keyspace.
-    pub(super) fn policy_in(&self, zone: usize) -> Policy {
-        let node = self.first_node_in(zone);
-        let catalog = self.catalog_of(node);
-        let found = catalog
-            .as_ref()
-            .and_then(|entry| entry.keyspace_named(KEYSPACE_NAME));
-        found.map_or_else(
-            || self.scenario.policy.clone(),
-            |keyspace| keyspace.policy.clone(),
-        )
-    }
-
-    /// Returns whether the clients of `zone` are served from a mirror.
-    pub(super) fn is_mirror_zone(&self, zone: usize) -> bool {
-        let policy = self.policy_in(zone);
-        policy.mode == Mode::Snapshot && policy.home != Some(zone_id(zone))
-    }
-
     /// Translates `request` into the form that the cores of `node` expect. Returns `None` if the
     /// request must not be sent to this node.
     pub(super) fn resolve_request(
@@ -82,7 +40,7 @@ impl World {
         id: u64,
         mut request: Request,
     ) -> Option<DriverRequest> {
-        let catalog = self.catalog_of(node)?;
+        let catalog = self.nodes.catalog_of(node)?;
         if let Request::Shard(ShardRequest::Write(write, WriteKind::Plain)) = &mut request {
             let expires_at_ms = self.expiry_time(node, write.expires_at_ms);
             if write.key == RATE_LIMIT_KEY

@@ -17,7 +17,7 @@ use meridian_core::ids::{NodeId, StoreGeneration};
 
 use super::World;
 use super::event::Event;
-use super::request_translation::KEYSPACE_NAME;
+use super::keyspace::KEYSPACE_NAME;
 use crate::backup::CompletedBackup;
 use crate::backup::restore::{RestoreClient, RestoreStep};
 use crate::checkers::check_restored;
@@ -130,12 +130,12 @@ impl World {
             .pending
             .values()
             .any(|(step, _)| *step == RestoreStep::End);
-        let catalog = self.newest_running_catalog();
+        let catalog = self.nodes.newest_catalog();
         if !is_due
             || is_ending
             || catalog.level < FeatureLevel::DISK_FAULTS
             || catalog.control_voters.len() < 3
-            || !self.is_fully_replicated()
+            || !self.nodes.is_fully_replicated()
         {
             return;
         }
@@ -162,7 +162,7 @@ impl World {
         let Some((node, generation)) = state.lost_disk else {
             return false;
         };
-        let catalog = self.newest_running_catalog();
+        let catalog = self.nodes.newest_catalog();
         let is_deleted = |id| catalog.next_keyspace > id && !catalog.keyspaces.contains_key(&id);
         if state.client.keyspace().is_some_and(is_deleted) {
             state.client.restart();
@@ -181,7 +181,7 @@ impl World {
         zone: usize,
         find: impl Fn(&Catalog) -> Option<&Keyspace>,
     ) -> ConflictPolicy {
-        let catalog = self.catalog_of(self.first_node_in(zone));
+        let catalog = self.nodes.catalog_of(self.nodes.first_in(zone));
         let conflicts = catalog.and_then(|catalog| Some(catalog.conflict_policy(find(&catalog)?)));
         conflicts.unwrap_or_default()
     }
@@ -201,7 +201,7 @@ impl World {
             if let Some((zone, request)) = state.client.request(step) {
                 let id = self.liveness.next_id();
                 state.pending.insert(id, (step, self.queue.now()));
-                let node = self.first_node_in(self.zone_index(zone));
+                let node = self.nodes.first_in(self.zone_index(zone));
                 let core = self.core_for_request(node, &request);
                 self.inject_request(id, node, core, request.into())?;
             }

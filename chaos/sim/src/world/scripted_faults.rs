@@ -15,10 +15,7 @@ impl World {
         let Some((_, entry)) = self.scenario.script.get(index).cloned() else {
             return;
         };
-        if self.trace.is_enabled() {
-            self.trace
-                .record(self.queue.now(), format_args!("stroke {entry:?}"));
-        }
+        self.note(format_args!("stroke {entry:?}"));
         match entry {
             ScriptedFault::Fault(fault) => self.apply_fault(fault),
             ScriptedFault::OnLeader(fault, for_ns) => {

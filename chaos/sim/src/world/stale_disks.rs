@@ -146,7 +146,7 @@ impl World {
         };
         let others = (0..self.nodes.len()).filter(|other| *other != node);
         let is_informed = |other: &usize| {
-            let catalog = self.catalog_of(*other);
+            let catalog = self.nodes.catalog_of(*other);
             catalog.is_some_and(|catalog| has_newer_disk(&catalog, &identity))
         };
         let informed_peers: BTreeSet<usize> = others.filter(is_informed).collect();
@@ -181,7 +181,7 @@ impl World {
     pub(super) fn check_stale_disk(&self, node: usize, out: &Outputs) -> CheckerResult {
         let start = self.stale_disks.stale_starts.get(&node);
         let informed = start.and_then(|start| start.informed_peers.first());
-        let Some(peer) = informed.filter(|_| serves_reads(self.node_id_of(node), out)) else {
+        let Some(peer) = informed.filter(|_| serves_reads(self.nodes.id_of(node), out)) else {
             return Ok(());
         };
         let message = format!(

@@ -30,12 +30,15 @@ impl World {
             if self.is_healing {
                 return;
             }
-            let node_index = self.first_node_in(zone);
+            let node_index = self.nodes.first_in(zone);
             let stamp_ms = self
                 .nodes
                 .get(node_index)
                 .map_or(0, |node| node.clock.stamp_ms(now));
-            let (shards, timeout) = (self.shards(), self.scenario.workload.retry_budget_ns);
+            let (shards, timeout) = (
+                self.keyspace().shards(),
+                self.scenario.workload.retry_budget_ns,
+            );
             if let Some(client) = self.txn_clients.get_mut(index) {
                 client.begin(now, stamp_ms, shards, timeout);
             }
@@ -58,7 +61,7 @@ impl World {
         let choice = client.rng.index(usize::from(topology.nodes_per_zone));
         let delay_ns = client.rng.between(50_000, 300_000);
         let zone = client.zone;
-        let node = self.pick_node_in(zone, choice);
+        let node = self.nodes.pick_in(zone, choice);
         self.queue.after(
             delay_ns,
             Event::Request {
@@ -83,7 +86,7 @@ impl World {
         keyspace: KeyspaceId,
         logs: ShardLogIds,
     ) -> bool {
-        let shards = self.shards_of(keyspace);
+        let shards = self.keyspace().shards_of(keyspace);
         let Some(client) = self.txn_clients.get_mut(index) else {
             return true;
         };
@@ -185,7 +188,7 @@ impl World {
         let id = txn_request_id(index, client.sent);
         let choice = client.rng.index(usize::from(topology.nodes_per_zone));
         let zone = client.zone;
-        let node = self.pick_node_in(zone, choice);
+        let node = self.nodes.pick_in(zone, choice);
         self.queue.after(
             100_000,
             Event::Request {

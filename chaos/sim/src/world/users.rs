@@ -111,7 +111,7 @@ impl World {
     /// if there is one.
     pub(super) fn pending_user_sync(&self) -> Option<String> {
         let acked = self.users.revision;
-        let mut members = (0..self.nodes.len()).filter(|node| self.is_member(*node));
+        let mut members = self.nodes.members();
         members.find_map(|node| {
             let current = self.nodes.get(node)?.users()?.revision;
             (current < acked).then(|| {
@@ -140,7 +140,7 @@ impl World {
                 node + 1
             ))
         };
-        let mut members = (0..self.nodes.len()).filter(|node| self.is_member(*node));
+        let mut members = self.nodes.members();
         match members.find_map(find_mismatch) {
             Some(message) => Err(Violation::new("users", self.queue.now(), message)),
             None => Ok(()),

@@ -2,11 +2,8 @@
 //! follower commit are sensitive to: pauses, quick restarts, leadership transfers, brief partitions,
 //! late duplicates and narrow links.
 
-use std::sync::Arc;
-
 use meridian_core::api::node_condition::NodeCondition;
 use meridian_core::api::request::{ControlRequest, KeyspaceChange, Request, WanChange};
-use meridian_core::catalog::Catalog;
 use meridian_core::catalog::keyspace_settings::KeyspaceSettings;
 use meridian_core::catalog::wan_settings::ReadLeases;
 use rand::rngs::SmallRng;
@@ -14,8 +11,8 @@ use rand::rngs::SmallRng;
 use super::World;
 use super::event::Event;
 use super::faults::FaultStep;
+use super::keyspace::KEYSPACE_NAME;
 use super::request_ids::SETTINGS;
-use super::request_translation::KEYSPACE_NAME;
 use crate::bandwidth::BandwidthLimits;
 use crate::nemesis::FaultAction;
 use crate::rng::{MS, RandomDraws, RngStreams, SEC};
@@ -70,7 +67,7 @@ impl World {
 
     pub(super) fn run_wan_step(&mut self) -> CheckerResult {
         if let Some(node) = self.wan.transferring.take() {
-            self.notify_condition(node, node, self.advertised_condition(node))?;
+            self.notify_condition(node, node, self.nodes.advertised_condition(node))?;
         }
         let now = self.queue.now();
         if now + FAULT_NS_MAX >= self.scenario.duration_ns {
@@ -96,18 +93,16 @@ impl World {
             (topology.zone_of(node) + 1 + rng.index(zones - 1)) % zones,
         );
         let kind = rng.index(9);
-        if self.trace.is_enabled() {
-            self.trace.record(
-                now,
-                format_args!("wan fault {kind} on n{} for {for_ns} ns", node + 1),
-            );
-        }
+        self.trace.record(
+            now,
+            format_args!("wan fault {kind} on n{} for {for_ns} ns", node + 1),
+        );
         match kind {
             0 if !self.paused.contains_key(&node) => self.pause_nodes(&[node], for_ns),
             1 => self.crash(node, for_ns / 4),
             2 | 3 => {
                 self.wan.transferring = Some(node);
-                if self.advertised_condition(node) == NodeCondition::Healthy {
+                if self.nodes.advertised_condition(node) == NodeCondition::Healthy {
                     self.notify_condition(node, node, NodeCondition::Stopping)?;
                 }
             }
@@ -128,7 +123,7 @@ impl World {
             7 => self.wan.read_leases = rng.pick(&ReadLeases::ALL).copied().unwrap_or_default(),
             _ => {
                 let region = Some(format!("region-{}", rng.index(2)));
-                let catalog = self.newest_running_catalog();
+                let catalog = self.nodes.newest_catalog();
                 let names =
                     [zone, other_zone].map(|zone| catalog.zones.values().nth(zone).cloned());
                 self.request_wan_change(WanChange::Region {
@@ -140,17 +135,9 @@ impl World {
         Ok(())
     }
 
-    /// Returns the newest catalog on a running node. Unlike `latest_catalog`, it is also available
-    /// in runs without membership changes.
-    pub(super) fn newest_running_catalog(&self) -> Arc<Catalog> {
-        let catalogs = (0..self.nodes.len()).filter_map(|node| self.catalog_of(node));
-        let newest = catalogs.max_by_key(|catalog| catalog.revision);
-        newest.unwrap_or_default()
-    }
-
     /// Requests the wanted read leases, if the keyspace supports them and does not have them yet.
     fn request_read_leases(&mut self) {
-        let catalog = self.newest_running_catalog();
+        let catalog = self.nodes.newest_catalog();
         let Some(keyspace) = catalog.keyspace_named(KEYSPACE_NAME) else {
             return;
         };

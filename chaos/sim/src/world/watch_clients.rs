@@ -18,8 +18,8 @@ use rand::rngs::SmallRng;
 
 use super::World;
 use super::event::Event;
+use super::keyspace::KEYSPACE_NAME;
 use super::request_ids::{WATCHERS, split_attempt_id};
-use super::request_translation::KEYSPACE_NAME;
 use crate::checkers::WatchChecker;
 use crate::node::zone_id;
 use crate::rng::{MS, RandomDraws, RngStreams, SEC};
@@ -154,12 +154,12 @@ impl World {
         else {
             return;
         };
-        if self.is_healing || self.nodes_in(zone).is_empty() {
+        if self.is_healing || self.nodes.in_zone(zone).is_empty() {
             return;
         }
         let choice = self.watchers.rng.index(60);
-        let node = self.pick_node_in(zone, choice);
-        let group = self.catalog_of(node).and_then(|catalog| {
+        let node = self.nodes.pick_in(zone, choice);
+        let group = self.nodes.catalog_of(node).and_then(|catalog| {
             let keyspace = catalog.keyspace_named(KEYSPACE_NAME)?.id;
             Some(catalog.serving_group(keyspace, shard, zone_id(zone))?.id)
         });

@@ -1,6 +1,5 @@
 //! Narrows the links to one zone during alters, and passes the disks to the checker of the zones' copies.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use meridian_core::catalog::Catalog;
@@ -10,6 +9,7 @@ use meridian_storage::Read as _;
 use rand::rngs::SmallRng;
 
 use super::World;
+use super::nodes::Nodes;
 use crate::checkers::{NodeDisk, ZoneCopyChecker};
 use crate::node::SimNode;
 use crate::rng::{RandomDraws, RngStreams, SEC};
@@ -50,7 +50,7 @@ impl World {
 
     /// Checks the zones' copies against a node's new catalog.
     pub(super) fn observe_zone_copies(&mut self, catalog: &Arc<Catalog>) -> CheckerResult {
-        let disks = disks(&self.nodes, &self.absent);
+        let disks = disks(&self.nodes);
         self.zone_copies
             .checker
             .observe_catalog(self.queue.now(), catalog, &disks)
@@ -61,17 +61,14 @@ impl World {
         if !self.zone_copies.checker.is_active() {
             return Ok(());
         }
-        let disks = disks(&self.nodes, &self.absent);
+        let disks = disks(&self.nodes);
         self.zone_copies.checker.check(self.queue.now(), &disks)
     }
 }
 
-fn disks<'a>(nodes: &'a [SimNode], absent: &BTreeSet<usize>) -> Vec<NodeDisk<'a>> {
-    let members = nodes
-        .iter()
-        .enumerate()
-        .filter(|(node, _)| !absent.contains(node));
-    let disks = members.map(|(_, machine)| NodeDisk {
+fn disks(nodes: &Nodes) -> Vec<NodeDisk<'_>> {
+    let members = nodes.members().filter_map(|node| nodes.get(node));
+    let disks = members.map(|machine| NodeDisk {
         zone: machine.zone,
         boot: is_running(machine).then_some(machine.boot),
         store: &**machine.disk.engine(),

@@ -18,7 +18,6 @@ use super::World;
 use super::event::Event;
 use super::faults::FaultStep;
 use crate::nemesis::FaultKind;
-use crate::node::SimNode;
 use crate::rng::MS;
 
 /// How long a zone's responses to clients are dropped before its only disk is wiped.
@@ -50,7 +49,7 @@ impl World {
         if self.is_healing || deadline.is_some_and(|deadline| now >= deadline) {
             return;
         }
-        let is_up = self.nodes.get(node).is_some_and(SimNode::is_up);
+        let is_up = self.nodes.is_up(node);
         let (delay_ns, deadline) = match deadline {
             None => {
                 self.block_responses(node, now + DROP_RESPONSES_NS);
@@ -79,7 +78,7 @@ impl World {
     }
 
     fn is_replicated_elsewhere(&self, node: usize) -> bool {
-        let mut shards = (0..self.shards()).map(ShardId);
+        let mut shards = (0..self.keyspace().shards()).map(ShardId);
         shards.all(|shard| {
             let own = self.shard_meta(node, shard);
             let mut others = (0..self.nodes.len()).filter(|other| *other != node);

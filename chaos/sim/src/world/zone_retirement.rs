@@ -110,7 +110,7 @@ impl World {
         let zones = usize::from(self.scenario.topology.zones);
         let other = (plan.zone + 1 + self.rng.index(zones - 1)) % zones;
         let choice = self.rng.index(16);
-        let node = self.pick_node_in(other, choice);
+        let node = self.nodes.pick_in(other, choice);
         let name = self.latest_catalog.zones.get(&zone_id(plan.zone)).cloned();
         let request = NodeRequest::ZoneRetire {
             name: name.unwrap_or_default(),
@@ -126,21 +126,13 @@ impl World {
         self.latest_catalog.revision > 0 && !self.latest_catalog.zones.contains_key(&zone_id(zone))
     }
 
-    /// Returns whether `node` is in the zone that fails permanently in this scenario.
-    pub(super) fn is_in_lost_zone(&self, node: usize) -> bool {
-        let zone = self.scenario.topology.zone_of(node);
-        self.scenario
-            .retirement
-            .is_some_and(|plan| plan.zone == zone)
-    }
-
     /// Delays the shutdown of `node`, which was removed from the cluster, if it is in the zone that
     /// fails permanently in this scenario. Returns whether the shutdown is delayed.
     ///
     /// This simulates a machine that is cut off and learns of its removal late. Only the first call
     /// for a node schedules its shutdown.
     pub(super) fn defer_removal(&mut self, node: usize) -> bool {
-        let is_lost = self.is_in_lost_zone(node);
+        let is_lost = self.scenario.is_in_lost_zone(node);
         if is_lost && self.pending_removal.insert(node) {
             let delay_ns = self.rng.between(0, SHUTDOWN_NS_MAX);
             let event = Event::Retire(RetirementStep::ShutDown(node));
@@ -155,8 +147,8 @@ impl World {
         self.scenario.retirement.is_some()
             && !self.scenario.injected_bugs.accept_retired_zone.is_on()
             && {
-                let catalog = self.catalog_of(to);
-                catalog.is_some_and(|catalog| catalog.has_removed(self.node_id_of(from)))
+                let catalog = self.nodes.catalog_of(to);
+                catalog.is_some_and(|catalog| catalog.has_removed(self.nodes.id_of(from)))
             }
     }
 
@@ -171,7 +163,7 @@ impl World {
                 plan.zone + 1
             ));
         }
-        let remaining = self.nodes_in(plan.zone);
+        let remaining = self.nodes.in_zone(plan.zone);
         let remaining = remaining.first().copied();
         remaining.map(|node| {
             format!(

@@ -29,10 +29,10 @@ use crate::machines::{Machines, REQUEST_TIMEOUT_NS};
 use crate::network::Network;
 use crate::node::zone_id;
 use crate::rng::{MS, RandomDraws, RngStreams, SEC};
+use crate::run_result::{RunResult, RunStats};
 use crate::scenario::Scenario;
 use crate::trace::TraceWriter;
 use crate::violation::{CheckerResult, Violation};
-use crate::world::{RunResult, RunStats};
 use workload::{PLAIN, TAGGED, Workload};
 
 /// The interval at which the clients act.

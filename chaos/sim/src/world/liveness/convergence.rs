@@ -14,7 +14,7 @@ use crate::history::OperationOutcome;
 use crate::node::zone_id;
 use crate::operator_plan::OperatorAction;
 use crate::world::World;
-use crate::world::request_translation::KEYSPACE_NAME;
+use crate::world::keyspace::KEYSPACE_NAME;
 
 impl World {
     /// Describes why the cluster has not converged, based on the responses to the last round of
@@ -123,13 +123,13 @@ impl World {
         }
         let serving = self.observer.lineage().serving();
         let is_current = |node: &usize| {
-            let catalog = self.catalog_of(*node);
+            let catalog = self.nodes.catalog_of(*node);
             let found = catalog
                 .as_ref()
                 .and_then(|entry| entry.keyspace_named(KEYSPACE_NAME));
             found.is_some_and(|keyspace| keyspace.id == serving && keyspace.alter.is_none())
         };
-        let mut members = (0..self.nodes.len()).filter(|node| self.is_member(*node));
+        let mut members = self.nodes.members();
         let node = members.find(|node| !is_current(node))?;
         let problem = "has outdated keyspace metadata";
         Some(format!(
@@ -149,10 +149,10 @@ impl World {
         let under_way = self.observer.lineage().current_alter();
         let is_promotion = under_way.is_some_and(|alter| alter.promotion.is_some());
         let fatal_wipes = if is_promotion { 1 } else { per_zone };
-        let lost = per_zone > 1 && self.wiped.len() >= fatal_wipes;
+        let lost = per_zone > 1 && self.losses.wiped.len() >= fatal_wipes;
         let waited_ns = self.queue.now() - self.liveness.started_at;
         // Damaged data can keep an alter from finishing, and no node is rebuilt during an alter.
-        let lost = lost || self.has_rebuilds();
+        let lost = lost || self.scenario.has_rebuilds();
         if lost && waited_ns > ALTER_TIMEOUT_NS && self.operator.is_idle() {
             self.run_operator_action(OperatorAction::Cancel, 0);
         }
@@ -161,10 +161,10 @@ impl World {
     /// Describes the difference if `zone` is a mirror and its `result` differs from that of the
     /// home zone. On an idle cluster, a mirror soon catches up.
     fn mirror_mismatch(&self, zone: usize, shard: u16, result: &ReadResult) -> Option<String> {
-        if !self.is_mirror_zone(zone) {
+        if !self.keyspace().is_mirror_zone(zone) {
             return None;
         }
-        let home = self.home_zone();
+        let home = self.keyspace().home_zone();
         let home_probe = self.liveness.probes.iter().find(|(_, probe)| {
             matches!(probe, ConvergenceProbe::Read { zone, shard: probed_shard } if *probed_shard == shard && Some(*zone) == home)
         });
@@ -187,7 +187,7 @@ impl World {
     /// or its expiry is not yet in the Raft log. Returns `None` if there is no such node.
     fn pending_expiry(&self) -> Option<String> {
         let keyspace = self.observer.lineage().serving();
-        let shards = 0..self.shards();
+        let shards = 0..self.keyspace().shards();
         let expires = |machine: &crate::node::SimNode| {
             shards.clone().find_map(|shard| {
                 let prefix = ShardPrefix {
@@ -204,7 +204,7 @@ impl World {
                 first.or_else(|| scanned.err().map(|error| error.to_string()))
             })
         };
-        let mut nodes = (1..).zip(&self.nodes);
+        let mut nodes = (1..).zip(self.nodes.iter());
         let (node, first) = nodes.find_map(|(node, machine)| Some((node, expires(machine)?)))?;
         Some(format!(
             "n{node} still stores values with a TTL, which should all have expired: {first}"
@@ -221,10 +221,11 @@ impl World {
         let cores = usize::try_from(self.scenario.cores).unwrap_or(1);
         let zone = self.scenario.topology.zone_of(node);
         let is_witness = self.observer.lineage().serving_policy().witness == Some(zone_id(zone));
-        let has_groups =
-            is_witness || self.keyspace_zones().contains(&zone) && !self.is_mirror_zone(zone);
-        let holds = |shard: &u16| has_groups && self.replica_node(node, ShardId(*shard)) == node;
-        let expected = (0..self.shards())
+        let has_groups = is_witness
+            || self.keyspace().zones().contains(&zone) && !self.keyspace().is_mirror_zone(zone);
+        let holds =
+            |shard: &u16| has_groups && self.keyspace().replica_node(node, ShardId(*shard)) == node;
+        let expected = (0..self.keyspace().shards())
             .filter(|shard| usize::from(*shard) % cores == core && holds(shard))
             .count();
         let actual = found

@@ -25,17 +25,13 @@ mod convergence;
 mod probes;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use meridian_core::api::request::Response;
-use meridian_core::catalog::Mode;
 use meridian_core::error::Error;
-use meridian_core::ids::ShardId;
 
 use super::World;
 use super::event::Event;
 use super::request_ids::WORLD_CLIENT;
-use crate::node::{node_index, zone_id};
 use crate::rng::{MS, SEC};
 use crate::transact::anomaly_checks::check_transactions;
 use crate::violation::{CheckerResult, Violation};
@@ -188,9 +184,7 @@ impl World {
             self.begin_restore();
             return Ok(());
         };
-        if self.trace.is_enabled() {
-            self.trace.record(now, format_args!("unsettled: {reason}"));
-        }
+        self.note(format_args!("unsettled: {reason}"));
         if now - self.liveness.started_at > self.scenario.settle_ns {
             let message = format!(
                 "the cluster has not recovered {} s after all faults ended: {reason}",
@@ -216,61 +210,5 @@ impl World {
             LivenessStage::ExpiringOpIds => Some(LivenessStage::FinalWrites),
             LivenessStage::FinalWrites => None,
         }
-    }
-
-    /// Returns the zero-based indexes of the zones that store the keyspace.
-    pub(super) fn keyspace_zones(&self) -> Vec<usize> {
-        let policy = self.observer.lineage().serving_policy();
-        let all = 0..usize::from(self.scenario.data_topology().zones);
-        let holds =
-            |zone: &usize| policy.zones.is_empty() || policy.zones.contains(&zone_id(*zone));
-        all.filter(holds).collect()
-    }
-
-    /// Returns the index of the keyspace's home zone, which accepts the writes of a `snapshot`
-    /// keyspace.
-    fn home_zone(&self) -> Option<usize> {
-        let home = self.observer.lineage().serving_policy().home?;
-        self.keyspace_zones()
-            .into_iter()
-            .find(|zone| zone_id(*zone) == home)
-    }
-
-    /// Returns the node from which to read the copy of `shard` in the zone of `node`.
-    ///
-    /// In a fixed zone of up to three nodes, every node has a replica of an `async` or `snapshot`
-    /// shard. Otherwise the cluster metadata determines the node, because replicas can move: those
-    /// of a `sync` keyspace in any run, such as away from a slow disk.
-    pub(super) fn replica_node(&self, node: usize, shard: ShardId) -> usize {
-        let can_move = self.scenario.changes_members
-            || self.scenario.has_wan_faults
-            || self.scenario.topology.nodes_per_zone > 3
-            || self.observer.lineage().serving_policy().mode == Mode::Sync;
-        if can_move {
-            self.replica_node_in_catalog(node, shard).unwrap_or(node)
-        } else {
-            node
-        }
-    }
-
-    /// Returns `node` if it stores `shard` according to the newest cluster metadata, or else
-    /// another node of its zone that does.
-    fn replica_node_in_catalog(&self, node: usize, shard: ShardId) -> Option<usize> {
-        let topology = self.scenario.topology;
-        let zone = topology.zone_of(node);
-        let serving = self.observer.lineage().serving();
-        // The newest catalog is tracked only in runs with membership changes.
-        let catalog = if self.scenario.changes_members {
-            Arc::clone(&self.latest_catalog)
-        } else {
-            self.catalog_of(node)?
-        };
-        let group = catalog.serving_group(serving, shard, zone_id(zone))?;
-        let holders = group.voters.iter().map(|voter| node_index(voter.node()));
-        let in_zone: Vec<usize> = holders
-            .filter(|holder| topology.zone_of(*holder) == zone)
-            .collect();
-        let own = in_zone.iter().find(|holder| **holder == node);
-        own.or(in_zone.first()).copied()
     }
 }

@@ -52,8 +52,8 @@ impl World {
                 )?;
             }
         }
-        for zone in self.keyspace_zones() {
-            for shard in 0..self.shards() {
+        for zone in self.keyspace().zones() {
+            for shard in 0..self.keyspace().shards() {
                 self.probe_shard(zone, shard)?;
                 if self.liveness.phase != LivenessStage::ExpiringOpIds {
                     self.send_test_write((zone, shard))?;
@@ -64,14 +64,14 @@ impl World {
     }
 
     fn probe_shard(&mut self, zone: usize, shard: u16) -> CheckerResult {
-        let node = self.first_node_in(zone);
+        let node = self.nodes.first_in(zone);
         let core = self.core_for_shard(shard);
         let keyspace = KeyspaceId::DEFAULT;
         let lag = Request::Shard(ShardRequest::Lag {
             keyspace,
             shard: ShardId(shard),
         });
-        if !self.is_mirror_zone(zone) {
+        if !self.keyspace().is_mirror_zone(zone) {
             self.send_probe(ConvergenceProbe::Lag { zone, shard }, node, core, lag)?;
         }
         let query = Query::Digest {
@@ -79,7 +79,7 @@ impl World {
         };
         let read = Request::from(Read {
             keyspace,
-            level: if self.is_mirror_zone(zone) {
+            level: if self.keyspace().is_mirror_zone(zone) {
                 ReadLevel::Eventual
             } else {
                 ReadLevel::Linearizable
@@ -108,7 +108,7 @@ impl World {
         }
         let request = build_request(&operation.action);
         let core = self.core_for_shard(target.1);
-        let node = self.first_node_in(target.0);
+        let node = self.nodes.first_in(target.0);
         self.send_probe(
             ConvergenceProbe::Write {
                 target,
@@ -122,7 +122,7 @@ impl World {
 
     fn new_test_write(&self, (zone, shard): ZoneShard) -> Operation {
         let now = self.queue.now();
-        let node = self.first_node_in(zone);
+        let node = self.nodes.first_in(zone);
         let stamp_ms = self
             .nodes
             .get(node)
