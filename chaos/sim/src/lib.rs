@@ -9,14 +9,15 @@
 //! Invariant: a run is a function of its [`RunOptions`](scenario::RunOptions). The determinism
 //! test, which runs the same seed twice, fails if this is violated.
 //!
-//! Start with `scenario` (the configuration derived from a seed), `world` (the event loop) and
-//! `node` (one simulated machine).
+//! Start with `scenario` (the configuration derived from a seed), `cluster` (the machines and the event loop),
+//! `workloads` (what runs on them) and `world` (an ordinary run).
 
 pub mod backup;
 pub mod bandwidth;
 pub mod catch_up;
 pub mod checkers;
 pub mod client;
+mod cluster;
 pub mod cluster_clock;
 pub mod disaster;
 pub mod disk;
@@ -48,11 +49,13 @@ pub mod run_result;
 pub mod scale;
 pub mod scenario;
 pub mod serializability;
+mod simulation;
 pub mod trace;
 pub mod transact;
 pub mod violation;
 pub mod wan;
 pub mod wan_cluster;
 pub mod wire;
+mod workloads;
 pub mod world;
 pub mod zone_loss;

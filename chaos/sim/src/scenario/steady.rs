@@ -1,4 +1,4 @@
-//! Turns a scenario into one with a steady load, no faults and no operator (`world::stability`).
+//! Turns a scenario into one with a steady load, no faults and no operator (`cluster::stability`).
 
 use std::collections::BTreeSet;
 

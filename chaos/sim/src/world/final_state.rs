@@ -3,6 +3,8 @@
 //!
 //! `liveness` decides when the cluster has converged, and `checkers` validates the state.
 
+use std::borrow::Cow;
+
 use bytes::Bytes;
 use meridian_core::api::key_count::{CountKind, KeyCount};
 use meridian_core::api::request::{Query, ReadResult, ScanFilter};
@@ -11,38 +13,51 @@ use meridian_core::catalog::conflict_policy::ConflictPolicy;
 use meridian_core::ids::ShardId;
 use meridian_core::reads;
 
-use super::World;
 use crate::checkers::{FinalClusterState, RecoveredWrites, ReplicaState, check_own_key};
-use crate::history::Operation;
+use crate::cluster::Cluster;
+use crate::history::{Operation, OperationHistory, OperationOutcome};
 use crate::node::zone_id;
 use crate::violation::{CheckerResult, Violation};
 
-impl World {
+/// Checks the history against the state of all replicas.
+pub(super) fn check(cluster: &Cluster) -> CheckerResult {
+    let reader = FinalStateReader { cluster };
+    cluster
+        .observer
+        .check_run(&reader.history_to_check(), &reader.final_state()?)
+}
+
+struct FinalStateReader<'a> {
+    cluster: &'a Cluster,
+}
+
+impl FinalStateReader<'_> {
     /// Reads the state of every replica directly from its storage engine.
-    pub(super) fn final_state(&self) -> Result<FinalClusterState, Box<Violation>> {
+    fn final_state(&self) -> Result<FinalClusterState, Box<Violation>> {
         let mut state = FinalClusterState {
             replicas: Vec::new(),
-            at_ns: self.queue.now(),
-            lineage: self.observer.lineage().clone(),
-            cuts: self.observer.cuts(),
-            used_lww: self.counters.has_used_lww(),
+            at_ns: self.cluster.now(),
+            lineage: self.cluster.observer.lineage().clone(),
+            cuts: self.cluster.observer.cuts(),
+            used_lww: self.cluster.counters.has_used_lww(),
             recovered: None,
             retired: self
+                .cluster
                 .scenario
                 .retirement
                 .map(|retirement| zone_id(retirement.zone)),
         };
-        let zones = self.keyspace().zones();
+        let zones = self.cluster.keyspace().zones();
         let is_replica = |node: &usize| {
-            let zone = self.scenario.topology.zone_of(*node);
+            let zone = self.cluster.scenario.topology.zone_of(*node);
             zones.contains(&zone)
-                && !self.keyspace().is_mirror_zone(zone)
-                && self.nodes.is_member(*node)
+                && !self.cluster.keyspace().is_mirror_zone(zone)
+                && self.cluster.nodes.is_member(*node)
         };
-        for node in (0..self.nodes.len()).filter(is_replica) {
+        for node in (0..self.cluster.nodes.len()).filter(is_replica) {
             state.replicas.push(self.replica_state(node)?);
         }
-        if let Some(node) = (0..self.nodes.len()).find(is_replica) {
+        if let Some(node) = (0..self.cluster.nodes.len()).find(is_replica) {
             state.recovered = Some(self.recovered_writes(node)?);
         }
         Ok(state)
@@ -52,7 +67,7 @@ impl World {
     /// old home zone had not yet replicated to the promoted mirror.
     fn recovered_writes(&self, node: usize) -> Result<RecoveredWrites, Box<Violation>> {
         let mut recovered = RecoveredWrites::new();
-        for shard in (0..self.keyspace().shards()).map(ShardId) {
+        for shard in (0..self.cluster.keyspace().shards()).map(ShardId) {
             let mut from = Some(Bytes::new());
             while let Some(first) = from.take() {
                 let query = Query::RecoveredWrites { shard, from: first };
@@ -68,13 +83,18 @@ impl World {
     }
 
     fn replica_state(&self, node: usize) -> Result<ReplicaState, Box<Violation>> {
-        let zone = self.scenario.topology.zone_of(node);
+        let zone = self.cluster.scenario.topology.zone_of(node);
         let mut state = ReplicaState {
             node,
             zone,
             ..ReplicaState::default()
         };
-        let written = self.history.operations.iter().filter_map(Operation::key);
+        let written = self
+            .cluster
+            .history
+            .operations
+            .iter()
+            .filter_map(Operation::key);
         for key in written {
             if !state.sets.contains_key(key)
                 && let ReadResult::Key(set) =
@@ -83,7 +103,7 @@ impl World {
                 state.sets.insert(key.clone(), set);
             }
         }
-        for shard in (0..self.keyspace().shards()).map(ShardId) {
+        for shard in (0..self.cluster.keyspace().shards()).map(ShardId) {
             if let ReadResult::Digest(digest) = self.query_engine(node, &Query::Digest { shard })? {
                 self.check_key_count(node, shard, digest.keys)?;
                 state.digests.push(digest);
@@ -108,7 +128,7 @@ impl World {
             "n{}: {shard:?} has {found} keys, but a count query returned {counted:?}",
             node + 1
         );
-        Err(Violation::new("read", self.queue.now(), message))
+        Err(Violation::new("read", self.cluster.now(), message))
     }
 
     fn scan_shard(&self, node: usize, shard: ShardId, state: &mut ReplicaState) -> CheckerResult {
@@ -126,7 +146,12 @@ impl World {
                 return Ok(());
             };
             for (key, _) in &keys {
-                check_own_key(self.queue.now(), key, shard, self.keyspace().shards())?;
+                check_own_key(
+                    self.cluster.now(),
+                    key,
+                    shard,
+                    self.cluster.keyspace().shards(),
+                )?;
             }
             let Some((last, _)) = keys.last().filter(|_| more) else {
                 record_page(keys, state);
@@ -170,29 +195,53 @@ impl World {
             "n{}: a descending scan of {shard:?} returned {found:?}, unlike an ascending one",
             node + 1
         );
-        Err(Violation::new("read", self.queue.now(), message))
+        Err(Violation::new("read", self.cluster.now(), message))
     }
 
     fn query_engine(&self, node: usize, query: &Query) -> Result<ReadResult, Box<Violation>> {
         let failed = |error: String| {
             Violation::new(
                 "read",
-                self.queue.now(),
+                self.cluster.now(),
                 format!("n{}: {query:?}: {error}", node + 1),
             )
         };
-        let shard = query.shard(|key| self.keys.shard_of(key));
+        let shard = query.shard(|key| self.cluster.keys.shard_of(key));
         let machine = self
+            .cluster
             .nodes
-            .get(self.keyspace().replica_node(node, shard))
+            .get(self.cluster.keyspace().replica_node(node, shard))
             .ok_or_else(|| failed("no such node".to_string()))?;
         reads::serve(
             machine.disk.engine().as_ref(),
-            self.observer.lineage().serving(),
-            Sharding::by_key(self.keyspace().shards()),
+            self.cluster.observer.lineage().serving(),
+            Sharding::by_key(self.cluster.keyspace().shards()),
             query,
         )
         .map_err(|error| failed(error.to_string()))
+    }
+
+    /// Returns the operation history for the checkers, adjusted so that nothing is guaranteed to
+    /// the clients of a permanently lost zone.
+    ///
+    /// Two kinds of operation by that zone's clients get an unknown outcome: acknowledged writes,
+    /// and operations that had not returned before the loss. The latter are served by other zones,
+    /// which may be missing the lost zone's data.
+    fn history_to_check(&self) -> Cow<'_, OperationHistory> {
+        let Some(plan) = self.cluster.scenario.retirement else {
+            return Cow::Borrowed(&self.cluster.history);
+        };
+        let mut history = self.cluster.history.clone();
+        let operations = history.operations.iter_mut();
+        let is_lost = |op: &&mut Operation| {
+            let is_after_loss = op.return_ns.is_none_or(|at| at >= plan.at_ns);
+            op.zone == plan.zone && (is_after_loss || op.receipt().is_some())
+        };
+        let lost = operations.filter(is_lost);
+        for operation in lost {
+            operation.outcome = OperationOutcome::Info;
+        }
+        Cow::Owned(history)
     }
 }
 

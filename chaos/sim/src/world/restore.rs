@@ -15,14 +15,15 @@ use meridian_core::catalog::{Catalog, Keyspace};
 use meridian_core::error::Error;
 use meridian_core::ids::{NodeId, StoreGeneration};
 
-use super::World;
-use super::event::Event;
-use super::keyspace::KEYSPACE_NAME;
 use crate::backup::CompletedBackup;
 use crate::backup::restore::{RestoreClient, RestoreStep};
 use crate::checkers::check_restored;
+use crate::cluster::Cluster;
+use crate::cluster::client_events::CallId;
+use crate::cluster::keyspace::KEYSPACE_NAME;
 use crate::node::{node_index, zone_id};
 use crate::rng::{MS, RandomDraws, SEC};
+use crate::simulation::OrdinarySimulation;
 use crate::violation::{CheckerResult, Violation};
 
 /// The interval between two checks of the restore's progress.
@@ -34,139 +35,170 @@ const TIMEOUT_NS: u64 = 500 * MS;
 
 /// The state of a restore in progress.
 #[derive(Debug)]
-pub(super) struct RestoreState {
+struct RestoreState {
     backup: CompletedBackup,
     /// The conflict policy of the keyspace that was backed up.
     conflicts: ConflictPolicy,
     client: RestoreClient,
     started_at: u64,
     /// The requests in flight by id, each with the time at which it was sent.
-    pending: BTreeMap<u64, (RestoreStep, u64)>,
+    pending: BTreeMap<CallId, (RestoreStep, u64)>,
     /// The node that has lost its disk during the load, and the store generation of that disk.
     lost_disk: Option<(NodeId, StoreGeneration)>,
 }
 
-impl World {
-    /// Starts to restore the latest backup. If the run has no backup, ends the run instead.
-    pub(super) fn begin_restore(&mut self) {
-        let latest = self.backups.as_mut().and_then(|state| state.latest.take());
-        let Some(backup) = latest else {
-            self.liveness.is_done = true;
-            return;
-        };
-        let policy = self.observer.lineage().policy(backup.keyspace).cloned();
-        let now = self.queue.now();
-        let floor_ms = self
-            .nodes
-            .first()
-            .map_or(0, |node| node.clock.now(now).wall_ms);
-        let conflicts = self.conflict_policy_in(0, |catalog| catalog.keyspace_named(KEYSPACE_NAME));
-        // Some runs restore like an earlier `kv`, which has no sorted streams.
-        let sorts = !backup.view.is_multiple_of(4);
-        let client = RestoreClient::new(
-            &backup,
-            policy.unwrap_or_default(),
-            conflicts,
-            (backup.view, sorts),
-            floor_ms,
-        );
-        self.restore = Some(RestoreState {
-            backup,
-            conflicts,
-            client,
-            started_at: now,
-            pending: BTreeMap::new(),
-            lost_disk: None,
-        });
-        self.queue.after(0, Event::PollRestore);
-    }
+/// Restores the latest backup, if the run has made one.
+pub(super) fn restore_latest_backup(sim: &mut OrdinarySimulation) -> CheckerResult {
+    let Some(backup) = sim
+        .cluster
+        .backups
+        .as_mut()
+        .and_then(|state| state.latest.take())
+    else {
+        return Ok(());
+    };
+    let policy = sim
+        .cluster
+        .observer
+        .lineage()
+        .policy(backup.keyspace)
+        .cloned();
+    let now = sim.now();
+    let floor_ms = sim
+        .cluster
+        .nodes
+        .first()
+        .map_or(0, |node| node.clock.now(now).wall_ms);
+    let conflicts = conflict_policy_in(&sim.cluster, 0, |catalog| {
+        catalog.keyspace_named(KEYSPACE_NAME)
+    });
+    // Some runs restore like an earlier `kv`, which has no sorted streams.
+    let sorts = !backup.view.is_multiple_of(4);
+    let client = RestoreClient::new(
+        &backup,
+        policy.unwrap_or_default(),
+        conflicts,
+        (backup.view, sorts),
+        floor_ms,
+    );
 
+    let mut state = RestoreState {
+        backup,
+        conflicts,
+        client,
+        started_at: now,
+        pending: BTreeMap::new(),
+        lost_disk: None,
+    };
+    sim.run_for(0)?;
+    while !state.poll(sim)? {
+        sim.run_for(POLL_NS)?;
+    }
+    Ok(())
+}
+
+/// Returns the conflict policy of the keyspace that `find` selects, according to the first node
+/// of `zone`.
+fn conflict_policy_in(
+    cluster: &Cluster,
+    zone: usize,
+    find: impl Fn(&Catalog) -> Option<&Keyspace>,
+) -> ConflictPolicy {
+    let catalog = cluster.nodes.catalog_of(cluster.nodes.first_in(zone));
+    let conflicts = catalog.and_then(|catalog| Some(catalog.conflict_policy(find(&catalog)?)));
+    conflicts.unwrap_or_default()
+}
+
+/// Returns the index of `zone`, or 0 if the zone no longer exists. The keyspace may have been
+/// in different zones when the backup was made.
+fn zone_index(cluster: &Cluster, zone: ZoneId) -> usize {
+    let mut indexes = 0..usize::from(cluster.scenario.topology.zones);
+    indexes.find(|index| zone_id(*index) == zone).unwrap_or(0)
+}
+
+impl RestoreState {
     /// Handles the responses received so far and sends the next requests. Checks the restored
-    /// keyspace once it has been read back.
-    pub(super) fn poll_restore(&mut self) -> CheckerResult {
-        let Some(mut state) = self.restore.take() else {
-            return Ok(());
-        };
-        let now = self.queue.now();
-        let failures = state.collect_responses(now, &mut self.liveness.responses);
-        if let Some(zones) = state.client.result() {
-            self.liveness.is_done = true;
-            if let Some(backups) = &mut self.backups {
+    /// keyspace once it has been read back, and then returns `true`.
+    fn poll(&mut self, sim: &mut OrdinarySimulation) -> Result<bool, Box<Violation>> {
+        let now = sim.now();
+        let failures = self.collect_responses(now, &mut sim.responses);
+        if let Some(zones) = self.client.result() {
+            if let Some(backups) = &mut sim.cluster.backups {
                 backups.client.counts.restored += 1;
             }
             let mut zones = zones.iter();
-            return zones.try_for_each(|(zone, keys)| {
-                let id = state.client.keyspace();
-                let conflicts = self.conflict_policy_in(self.zone_index(*zone), |catalog| {
-                    catalog.keyspaces.get(&id?)
-                });
-                check_restored(now, &state.backup, state.conflicts, *zone, keys, conflicts)
-            });
+            zones.try_for_each(|(zone, keys)| {
+                let id = self.client.keyspace();
+                let conflicts =
+                    conflict_policy_in(&sim.cluster, zone_index(&sim.cluster, *zone), |catalog| {
+                        catalog.keyspaces.get(&id?)
+                    });
+                check_restored(now, &self.backup, self.conflicts, *zone, keys, conflicts)
+            })?;
+            return Ok(true);
         }
-        let waited_ns = now - state.started_at;
-        if waited_ns > self.scenario.settle_ns {
+        let waited_ns = now - self.started_at;
+        if waited_ns > sim.cluster.scenario.settle_ns {
             let message = format!(
                 "the restore of the latest backup has not finished after {} s",
                 waited_ns / SEC
             );
             return Err(Violation::new("liveness", now, message).with_details(failures));
         }
-        self.lose_disk_during_load(&mut state);
-        if !self.awaits_new_disk(&mut state) {
-            self.send_restore_requests(&mut state)?;
+        self.lose_disk_during_load(sim);
+        if !self.awaits_new_disk(sim) {
+            self.send_restore_requests(sim)?;
         }
-        self.restore = Some(state);
-        self.queue.after(POLL_NS, Event::PollRestore);
-        Ok(())
+        Ok(false)
     }
 
     /// Destroys a disk once part of the backup is loaded, if the scenario has that fault and the control group
     /// survives it.
-    fn lose_disk_during_load(&mut self, state: &mut RestoreState) {
-        let is_due = self.scenario.loses_disk_in_restore
-            && state.lost_disk.is_none()
-            && state.client.is_partly_loaded();
-        let is_ending = state
+    fn lose_disk_during_load(&mut self, sim: &mut OrdinarySimulation) {
+        let is_due = sim.cluster.scenario.loses_disk_in_restore
+            && self.lost_disk.is_none()
+            && self.client.is_partly_loaded();
+        let is_ending = self
             .pending
             .values()
             .any(|(step, _)| *step == RestoreStep::End);
-        let catalog = self.nodes.newest_catalog();
+        let catalog = sim.cluster.nodes.newest_catalog();
         if !is_due
             || is_ending
             || catalog.level < FeatureLevel::DISK_FAULTS
             || catalog.control_voters.len() < 3
-            || !self.nodes.is_fully_replicated()
+            || !sim.cluster.nodes.is_fully_replicated()
         {
             return;
         }
 
-        let keyspace = state
+        let keyspace = self
             .client
             .keyspace()
             .and_then(|id| catalog.keyspaces.get(&id));
-        let group = keyspace.and_then(|keyspace| self.rng.pick(&keyspace.groups));
-        let voter = group.and_then(|group| self.rng.pick(&group.voters));
+        let group = keyspace.and_then(|keyspace| sim.cluster.rng.pick(&keyspace.groups));
+        let voter = group.and_then(|group| sim.cluster.rng.pick(&group.voters));
         if let Some(node) = voter.map(|voter| voter.node()) {
-            state.lost_disk = catalog
+            self.lost_disk = catalog
                 .nodes
                 .get(&node)
                 .map(|record| (node, record.generation));
-            self.stats.restore_disks_lost += 1;
-            self.wipe(node_index(node), 100 * MS);
+            sim.cluster.stats.restore_disks_lost += 1;
+            sim.cluster.wipe(node_index(node), 100 * MS);
         }
     }
 
     /// Returns whether the load waits for the readmission of a node, as a long one would outlast it. Starts it
     /// again if the cluster has abandoned it.
-    fn awaits_new_disk(&self, state: &mut RestoreState) -> bool {
-        let Some((node, generation)) = state.lost_disk else {
+    fn awaits_new_disk(&mut self, sim: &mut OrdinarySimulation) -> bool {
+        let Some((node, generation)) = self.lost_disk else {
             return false;
         };
-        let catalog = self.nodes.newest_catalog();
+        let catalog = sim.cluster.nodes.newest_catalog();
         let is_deleted = |id| catalog.next_keyspace > id && !catalog.keyspaces.contains_key(&id);
-        if state.client.keyspace().is_some_and(is_deleted) {
-            state.client.restart();
-            state.pending.clear();
+        if self.client.keyspace().is_some_and(is_deleted) {
+            self.client.restart();
+            self.pending.clear();
         }
         catalog
             .nodes
@@ -174,49 +206,26 @@ impl World {
             .is_some_and(|record| record.generation == generation)
     }
 
-    /// Returns the conflict policy of the keyspace that `find` selects, according to the first node
-    /// of `zone`.
-    fn conflict_policy_in(
-        &self,
-        zone: usize,
-        find: impl Fn(&Catalog) -> Option<&Keyspace>,
-    ) -> ConflictPolicy {
-        let catalog = self.nodes.catalog_of(self.nodes.first_in(zone));
-        let conflicts = catalog.and_then(|catalog| Some(catalog.conflict_policy(find(&catalog)?)));
-        conflicts.unwrap_or_default()
-    }
-
-    /// Returns the index of `zone`, or 0 if the zone no longer exists. The keyspace may have been
-    /// in different zones when the backup was made.
-    fn zone_index(&self, zone: ZoneId) -> usize {
-        let mut indexes = 0..usize::from(self.scenario.topology.zones);
-        indexes.find(|index| zone_id(*index) == zone).unwrap_or(0)
-    }
-
-    fn send_restore_requests(&mut self, state: &mut RestoreState) -> CheckerResult {
-        let in_flight = state.pending.values().map(|(step, _)| *step);
+    fn send_restore_requests(&mut self, sim: &mut OrdinarySimulation) -> CheckerResult {
+        let in_flight = self.pending.values().map(|(step, _)| *step);
         let in_flight: BTreeSet<RestoreStep> = in_flight.collect();
-        let steps = state.client.ready_steps().into_iter();
+        let steps = self.client.ready_steps().into_iter();
         for step in steps.filter(|step| !in_flight.contains(step)) {
-            if let Some((zone, request)) = state.client.request(step) {
-                let id = self.liveness.next_id();
-                state.pending.insert(id, (step, self.queue.now()));
-                let node = self.nodes.first_in(self.zone_index(zone));
-                let core = self.core_for_request(node, &request);
-                self.inject_request(id, node, core, request.into())?;
+            if let Some((zone, request)) = self.client.request(step) {
+                let node = sim.cluster.nodes.first_in(zone_index(&sim.cluster, zone));
+                let id = sim.submit(node, request, super::liveness::POLL_NS)?;
+                self.pending.insert(id, (step, sim.now()));
             }
         }
         Ok(())
     }
-}
 
-impl RestoreState {
     /// Passes the responses in `responses` to the restore client. Returns a description of each
     /// request that failed or timed out.
     fn collect_responses(
         &mut self,
         now: u64,
-        responses: &mut BTreeMap<u64, Result<Response, Error>>,
+        responses: &mut BTreeMap<CallId, Result<Response, Error>>,
     ) -> Vec<String> {
         let mut failures = Vec::new();
         for (id, (step, sent_at)) in std::mem::take(&mut self.pending) {

@@ -68,7 +68,7 @@ pub(super) fn collect_operations(report: &RunReport, mode: Mode) -> Vec<Recorded
 
 /// In an `async` keyspace, one in this many simulated writes asks to be durable in two zones before
 /// it is acknowledged. These writes are selected by their op id (see
-/// `sim::world::request_translation`).
+/// `sim::cluster::request_translation`).
 const TWO_ZONE_WRITE_EVERY: u128 = 8;
 
 /// Returns the kind of an operation for measuring outages per kind, or `None` if it does not

@@ -28,7 +28,7 @@ const CYCLE_FILES_MAX: &[(&str, usize)] = &[
 ];
 
 /// A type whose imports are ignored, because many files add their own `impl` blocks to it.
-const SHARED_TYPE: &str = "world::World";
+const SHARED_TYPE: &str = "cluster::Cluster";
 
 /// Returns `from` and all modules that it depends on, directly or indirectly.
 fn reachable_from(

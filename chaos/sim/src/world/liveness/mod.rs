@@ -27,21 +27,17 @@ mod probes;
 use std::collections::BTreeMap;
 
 use meridian_core::api::request::Response;
-use meridian_core::error::Error;
+use meridian_core::ids::ShardId;
+use meridian_core::store::keys::{ShardMetaKey, ShardPrefix};
 
-use super::World;
-use super::event::Event;
-use super::request_ids::WORLD_CLIENT;
+use crate::cluster::Cluster;
+use crate::cluster::client_events::{CallId, Signal};
 use crate::rng::{MS, SEC};
-use crate::transact::anomaly_checks::check_transactions;
+use crate::simulation::OrdinarySimulation;
 use crate::violation::{CheckerResult, Violation};
 
 /// The interval between two convergence checks.
-const POLL_NS: u64 = 400 * MS;
-
-/// How long a change of the replication policy may take to finish by itself after a zone's disks
-/// were lost, before the operator cancels it.
-const ALTER_TIMEOUT_NS: u64 = 20 * SEC;
+pub(super) const POLL_NS: u64 = 400 * MS;
 
 /// After this time without convergence, a simulated operator corrects the wall clocks, because
 /// wrong clocks may keep values with a TTL from expiring.
@@ -103,13 +99,9 @@ enum LivenessStage {
 /// The state of the liveness phase, in which the simulator waits for the cluster to converge after
 /// all faults are healed.
 #[derive(Debug, Default)]
-pub(super) struct LivenessState {
-    pub(super) started_at: u64,
-    pub(super) is_done: bool,
-    /// The responses to the simulator's own requests, by request id.
-    pub(super) responses: BTreeMap<u64, Result<Response, Error>>,
-    probes: BTreeMap<u64, ConvergenceProbe>,
-    sent: u64,
+struct LivenessState {
+    started_at: u64,
+    probes: BTreeMap<CallId, ConvergenceProbe>,
     phase: LivenessStage,
     /// For each zone and shard, the index in the operation history of the write that tests whether
     /// it accepts writes again. The first convergence check creates these. A write that is retried
@@ -120,95 +112,122 @@ pub(super) struct LivenessState {
     /// The applied Raft log indexes of all replicas when the last requests to check convergence
     /// were sent.
     applied: Vec<Option<u64>>,
-    /// The links of a partial partition that stay blocked after all other faults are healed. The
-    /// cluster must converge despite them.
-    pub(super) cut_links: Vec<(usize, usize)>,
-    /// The nodes that the partial partition has cut off from other zones.
-    pub(super) cut_off_nodes: Vec<usize>,
+}
+
+/// Runs until the healed cluster has converged.
+pub(super) fn await_convergence(sim: &mut OrdinarySimulation) -> CheckerResult {
+    let mut state = LivenessState {
+        started_at: sim.now(),
+        ..LivenessState::default()
+    };
+    loop {
+        sim.run_for(poll_ns(&sim.cluster))?;
+        if state.poll(sim)? {
+            return Ok(());
+        }
+    }
 }
 
 impl LivenessState {
-    /// Allocates the id for the simulator's next request.
-    pub(super) const fn next_id(&mut self) -> u64 {
-        self.sent += 1;
-        (WORLD_CLIENT << 32) | self.sent
-    }
-
-    /// Returns whether any Raft group has reported that it still stores op ids.
-    fn has_op_ids(&self) -> bool {
-        self.responses.values().any(|response| match response {
-            Ok(Response::Groups(found)) => found.iter().any(|group| group.op_ids > 0),
-            Ok(_) | Err(_) => false,
-        })
-    }
-}
-
-impl World {
-    /// Returns the time that a round of probes has. A relayed message crosses two links instead of one.
-    pub(super) const fn poll_ns(&self) -> u64 {
-        if self.liveness.cut_links.is_empty() {
-            POLL_NS
-        } else {
-            2 * POLL_NS
+    /// Evaluates the last probes and sends the next ones. Returns whether the last stage has ended.
+    fn poll(&mut self, sim: &mut OrdinarySimulation) -> Result<bool, Box<Violation>> {
+        let (now, waited_ns) = (sim.now(), sim.now() - self.started_at);
+        if waited_ns > CLOCK_REPAIR_NS {
+            repair_clocks(&mut sim.cluster);
         }
-    }
 
-    pub(super) fn poll_liveness(&mut self) -> CheckerResult {
-        let now = self.queue.now();
-        if now - self.liveness.started_at > CLOCK_REPAIR_NS {
-            self.repair_clocks();
-        }
         let changed = || "log entries were still being applied during the final check".to_owned();
-        let is_unchanged = self.liveness.applied == self.applied_indexes();
+        let is_unchanged = self.applied == applied_indexes(&sim.cluster);
         let obstacle = self
-            .check_convergence()
+            .check_convergence(sim)
             .or_else(|| (!is_unchanged).then(changed));
-        if self.liveness.phase == LivenessStage::ExpiringOpIds && self.liveness.has_op_ids() {
-            self.skip_hour();
+        if self.phase == LivenessStage::ExpiringOpIds && has_op_ids(sim) {
+            sim.cluster.skip_hour();
+            sim.signal(Signal::HourSkipped)?;
         }
-        let Some(reason) = obstacle else {
-            let settled_ns = now - self.liveness.started_at;
-            self.stats.settled_ns = self.stats.settled_ns.max(settled_ns);
-            if let Some(next) = self.next_phase() {
-                self.liveness.phase = next;
-                self.liveness.started_at = now;
-                self.liveness.test_writes.clear();
-                self.queue.after(self.poll_ns(), Event::PollLiveness);
-                return self.send_probes();
+
+        if let Some(reason) = obstacle {
+            sim.cluster.note(format_args!("unsettled: {reason}"));
+            if waited_ns > sim.cluster.scenario.settle_ns {
+                let settle_s = sim.cluster.scenario.settle_ns / SEC;
+                let message = format!(
+                    "the cluster has not recovered {settle_s} s after all faults ended: {reason}"
+                );
+                return Err(Violation::new("liveness", now, message)
+                    .with_details(self.describe_groups(sim)));
             }
-            self.check_users()?;
-            let state = self.final_state()?;
-            self.observer.check_run(&self.history_to_check(), &state)?;
-            let promoted = self.observer.lineage().first_promoted();
-            check_transactions(&self.records, promoted, self.observer.wiped_zones())?;
-            self.begin_restore();
-            return Ok(());
-        };
-        self.note(format_args!("unsettled: {reason}"));
-        if now - self.liveness.started_at > self.scenario.settle_ns {
-            let message = format!(
-                "the cluster has not recovered {} s after all faults ended: {reason}",
-                self.scenario.settle_ns / SEC
-            );
-            return Err(
-                Violation::new("liveness", now, message).with_details(self.describe_groups())
-            );
+        } else {
+            sim.cluster.stats.settled_ns = sim.cluster.stats.settled_ns.max(waited_ns);
+            let Some(next) = self.next_phase(sim) else {
+                return Ok(true);
+            };
+            (self.phase, self.started_at) = (next, now);
+            self.test_writes.clear();
         }
-        self.queue.after(self.poll_ns(), Event::PollLiveness);
-        self.send_probes()
+
+        self.send_probes(sim)?;
+        Ok(false)
     }
 
-    fn next_phase(&mut self) -> Option<LivenessStage> {
-        if self.heal_partial_partition() {
+    fn next_phase(&mut self, sim: &mut OrdinarySimulation) -> Option<LivenessStage> {
+        if sim.cluster.heal_partial_partition() {
             return Some(LivenessStage::Converging);
         }
-        match self.liveness.phase {
-            LivenessStage::Converging => self
+        match self.phase {
+            LivenessStage::Converging => sim
+                .cluster
                 .scenario
                 .skips_hours_at_end
                 .then_some(LivenessStage::ExpiringOpIds),
             LivenessStage::ExpiringOpIds => Some(LivenessStage::FinalWrites),
             LivenessStage::FinalWrites => None,
         }
+    }
+}
+
+/// Returns the time that a round of probes has. A relayed message crosses two links instead of one.
+const fn poll_ns(cluster: &Cluster) -> u64 {
+    if cluster.lasting_cut.links.is_empty() {
+        POLL_NS
+    } else {
+        2 * POLL_NS
+    }
+}
+
+/// Returns whether any Raft group has reported that it still stores op ids.
+fn has_op_ids(sim: &OrdinarySimulation) -> bool {
+    sim.responses.values().any(|response| match response {
+        Ok(Response::Groups(found)) => found.iter().any(|group| group.op_ids > 0),
+        Ok(_) | Err(_) => false,
+    })
+}
+
+/// Returns the index of the last applied entry for each shard on each node. If one changes, the last probes are out of date.
+fn applied_indexes(cluster: &Cluster) -> Vec<Option<u64>> {
+    let keyspace = cluster.observer.lineage().serving();
+    let shards = (0..cluster.keyspace().shards()).map(ShardId);
+    let prefixes = shards.map(|shard| ShardPrefix { keyspace, shard });
+    let read_indexes = |prefix| {
+        cluster.nodes.iter().map(move |machine| {
+            let meta = ShardMetaKey::load_latest(machine.disk.engine().as_ref(), prefix);
+            Some(meta.ok()??.applied)
+        })
+    };
+    prefixes.flat_map(read_indexes).collect()
+}
+
+/// Resets all wall clocks to the true time, if any node cannot find a majority of clocks that
+/// agree.
+fn repair_clocks(cluster: &mut Cluster) {
+    let now = cluster.queue.now();
+    if cluster
+        .nodes
+        .iter()
+        .all(|machine| machine.clock.is_certain())
+    {
+        return;
+    }
+    for machine in cluster.nodes.iter_mut() {
+        machine.clock.correct(now, cluster.skipped_ms);
     }
 }

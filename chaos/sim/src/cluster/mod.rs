@@ -1,0 +1,364 @@
+//! The simulated cluster: machines, disks, clocks, links and the event queue. It routes the outputs of the cores, shows
+//! them to the checkers, and applies faults. What runs on it is in `workloads`.
+//!
+//! This module contains no protocol rules. The protocol is implemented in `meridian_core`, and its guarantees are
+//! checked in `checkers`.
+//!
+//! Start with `event_loop` and `core_outputs`.
+
+mod aimed_faults;
+mod backups;
+mod cache_clients;
+pub(crate) mod client_events;
+mod clients;
+mod clock_sync;
+mod core_outputs;
+mod corruption;
+mod counter_clients;
+mod disk_full;
+mod disk_replacement;
+pub(crate) mod event;
+mod event_loop;
+mod faults;
+pub(crate) mod keyspace;
+mod losses;
+mod lost_tail;
+mod membership;
+mod mirror_move_check;
+mod mixed_versions;
+mod node_deaths;
+mod node_loads;
+mod nodes;
+mod operators;
+mod partial_partition;
+mod quotas;
+mod reads;
+mod rebuilds;
+mod request_ids;
+pub(crate) mod request_translation;
+mod scripted_faults;
+mod stability;
+mod stale_disks;
+mod txn_clients;
+mod users;
+mod wan_faults;
+mod watch_clients;
+mod zone_copies;
+mod zone_disk_loss;
+mod zone_retirement;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use meridian_core::catalog::{Catalog, Keyspace};
+use meridian_core::ids::KeyspaceId;
+use meridian_core::{Input, Outputs};
+
+use crate::checkers::RunObserver;
+use crate::client::{KeyValueClient, WorkloadKeys};
+use crate::event_queue::EventQueue;
+use crate::forward_deliveries::ForwardDeliveries;
+use crate::history::{ClientAction, OperationHistory, level_name};
+use crate::nemesis::Nemesis;
+use crate::network::Network;
+use crate::replication_lag::EffectArrivals;
+use crate::rng::RngStreams;
+use crate::run_result::{RunResult, RunStats};
+use crate::scenario::Scenario;
+use crate::trace::TraceWriter;
+use crate::transact::TxnClient;
+use crate::transact::anomaly_checks::{TxnRecord, count_by_status};
+use crate::violation::{CheckerResult, Violation};
+use client_events::{CallId, Owner};
+use event::Event;
+
+/// The machines of a run, and what has been observed on them.
+#[derive(Debug)]
+pub(crate) struct Cluster {
+    pub(crate) scenario: Scenario,
+    pub(crate) queue: EventQueue<Event>,
+    pub(crate) nodes: nodes::Nodes,
+    pub(crate) network: Network,
+    forwards: ForwardDeliveries,
+    pub(crate) wan: wan_faults::WanFaults,
+    zone_copies: zone_copies::ZoneCopyState,
+    pub(crate) deaths: node_deaths::DeathFaults,
+    pub(crate) scrub: rebuilds::ScrubState,
+    pub(crate) clients: Vec<KeyValueClient>,
+    pub(crate) txn_clients: Vec<TxnClient>,
+    pub(crate) records: Vec<TxnRecord>,
+    pub(crate) aimed: aimed_faults::AimedFaults,
+    stability: stability::StabilityChecker,
+    delayed_reads: Vec<reads::DelayedRead>,
+    pub(crate) keys: WorkloadKeys,
+    /// A stand-in for the cluster metadata, used to map keys to shards. It contains only the
+    /// keyspace `default`, as configured by the scenario.
+    catalog: Catalog,
+    pub(crate) nemesis: Nemesis,
+    pub(crate) observer: RunObserver,
+    pub(crate) history: OperationHistory,
+    pub(crate) trace: TraceWriter,
+    pub(crate) stats: RunStats,
+    out: Outputs,
+    pub(crate) rng: rand::rngs::SmallRng,
+    pub(crate) is_healing: bool,
+
+    /// Machines that have no power, and so do not restart. `pending_removal` lists the machines that will
+    /// soon learn that they were removed from the cluster.
+    pub(crate) powered_off: BTreeSet<usize>,
+    pending_removal: BTreeSet<usize>,
+    /// The total time by which all clocks were advanced to skip idle hours instead of simulating
+    /// them, in milliseconds.
+    pub(crate) skipped_ms: u64,
+    pub(crate) highest_cluster_time_ms: u64,
+    /// The newest catalog on any node, tracked in runs with membership changes. `synced_revision`
+    /// is the catalog revision for which machines were last started and stopped.
+    pub(crate) latest_catalog: Arc<Catalog>,
+    synced_revision: u64,
+    pub(crate) losses: losses::Losses,
+    pub(crate) stale_disks: stale_disks::StaleDiskState,
+    /// The time at which the current `WrongClocks` fault ends. Until then, some wall clock may be
+    /// wrong.
+    clocks_wrong_until: u64,
+    /// Holds a violation that was found in a response, until the event loop returns it.
+    pub(crate) deferred_check: CheckerResult,
+    /// The time at which the faults were healed.
+    pub(crate) healed_at_ns: u64,
+    pub(crate) lasting_cut: partial_partition::LastingCut,
+    /// The number of requests that each client has sent.
+    calls: BTreeMap<(Owner, usize), u32>,
+    /// The node and the start number of a tick that the workloads are being told about.
+    ticking: Option<(usize, u64)>,
+    pub(crate) operator: operators::OperatorState,
+    /// The backup client, in runs that have one.
+    pub(crate) backups: Option<backups::BackupState>,
+    pub(crate) users: users::UserWorkload,
+    pub(crate) counters: counter_clients::CounterClients,
+    pub(crate) caches: cache_clients::CacheClients,
+    pub(crate) watchers: watch_clients::WatchClients,
+    pub(crate) corruption: corruption::CorruptionFault,
+    /// The paused nodes, each with the time at which it resumes.
+    pub(crate) paused: BTreeMap<usize, u64>,
+    /// The time at which each replicated write reached each zone. Recorded only in runs with
+    /// scripted faults.
+    pub(crate) arrivals: Option<EffectArrivals>,
+}
+
+/// Returns stand-in cluster metadata whose only purpose is to provide the scenario's number of
+/// shards.
+fn sharding_catalog(scenario: &Scenario) -> Catalog {
+    let keyspace = Keyspace::new(
+        KeyspaceId::DEFAULT,
+        "default",
+        scenario.shards,
+        scenario.policy.clone(),
+    );
+    Catalog {
+        keyspaces: BTreeMap::from([(KeyspaceId::DEFAULT, keyspace)]),
+        ..Catalog::default()
+    }
+}
+
+impl Cluster {
+    /// Creates the simulated cluster, network and clients for `scenario`, in their state before the
+    /// first event.
+    pub(crate) fn new(scenario: Scenario, trace: TraceWriter) -> Self {
+        let streams = RngStreams::new(scenario.seed);
+        let topology = scenario.topology;
+        Self {
+            queue: EventQueue::default(),
+            nodes: nodes::Nodes::new(&scenario, streams),
+            network: Network::new(&scenario, streams),
+            forwards: ForwardDeliveries::default(),
+            zone_copies: zone_copies::ZoneCopyState::new(streams),
+            wan: wan_faults::WanFaults::new(&scenario, streams),
+            deaths: node_deaths::DeathFaults::new(streams),
+            scrub: rebuilds::ScrubState::new(streams),
+            clients: new_clients(&scenario, streams),
+            txn_clients: new_txn_clients(&scenario, streams),
+            records: Vec::new(),
+            aimed: aimed_faults::AimedFaults::new(&scenario, streams),
+            stability: stability::StabilityChecker::default(),
+            delayed_reads: Vec::new(),
+            keys: WorkloadKeys::new(&scenario),
+            catalog: sharding_catalog(&scenario),
+            nemesis: Nemesis::new(topology, scenario.faults, streams),
+            observer: RunObserver::new(scenario.policy.clone()),
+            history: OperationHistory::default(),
+            trace,
+            stats: RunStats::default(),
+            out: Outputs::default(),
+            rng: streams.stream("world", 0),
+            is_healing: false,
+
+            powered_off: BTreeSet::new(),
+            pending_removal: BTreeSet::new(),
+            skipped_ms: 0,
+            highest_cluster_time_ms: 0,
+            latest_catalog: Arc::default(),
+            synced_revision: 0,
+            losses: losses::Losses::default(),
+            stale_disks: stale_disks::StaleDiskState::default(),
+            clocks_wrong_until: 0,
+            deferred_check: Ok(()),
+            healed_at_ns: 0,
+            lasting_cut: partial_partition::LastingCut::default(),
+            calls: BTreeMap::new(),
+            ticking: None,
+            operator: operators::OperatorState::new(streams),
+            users: users::UserWorkload::new(streams),
+            counters: counter_clients::CounterClients::new(
+                usize::from(topology.zones),
+                streams,
+                scenario.injected_bugs.tiny_collections.is_on(),
+            ),
+            corruption: corruption::CorruptionFault::new(streams),
+            caches: cache_clients::CacheClients::new(&scenario, streams),
+            watchers: watch_clients::WatchClients::new(&scenario, streams),
+            backups: scenario
+                .backup_pause_ns
+                .map(|pause_ns| backups::BackupState::new(scenario.shards, pause_ns, streams)),
+            paused: BTreeMap::new(),
+            arrivals: (!scenario.script.is_empty()).then(EffectArrivals::default),
+            scenario,
+        }
+    }
+
+    /// Ends the run.
+    pub(crate) fn into_result(mut self, mut violation: Option<Box<Violation>>) -> RunResult {
+        self.stats.simulated_ns = self.queue.now();
+        for operation in &self.history.operations {
+            if let ClientAction::Visit { level, .. } = &operation.action {
+                let tally = self.stats.levels.entry(level_name(*level)).or_default();
+                match operation.status() {
+                    "ok" => tally.0 += 1,
+                    _ => tally.1 += 1,
+                }
+            }
+            match operation.status() {
+                "ok" => self.stats.ok += 1,
+                "fail" => self.stats.fail += 1,
+                _ => self.stats.info += 1,
+            }
+        }
+        self.stats.marks = self.aimed.aim.strikes();
+        self.stats.read_leases = self.observer.read_leases_checked();
+        self.stats.transactions = count_by_status(&self.records);
+        self.stats.alters = self.observer.lineage().counts();
+        let backups = self.backups.as_ref();
+        self.stats.backups = backups.map_or_else(Default::default, |state| state.client.counts);
+        (self.stats.mirror_reads, self.stats.generations) = self.observer.mirror_check_counts();
+        if let Some(violation) = &mut violation {
+            self.add_violation_details(violation);
+        }
+        RunResult {
+            stats: self.stats,
+            history: self.history,
+            records: self.records,
+            promoted: self.observer.lineage().first_promoted(),
+            violation,
+            trace: self.trace,
+            arrivals: self.arrivals,
+        }
+    }
+
+    pub(crate) const fn now(&self) -> u64 {
+        self.queue.now()
+    }
+
+    pub(crate) fn next_call_id(&mut self, owner: Owner, client: usize) -> CallId {
+        let sent = self.calls.entry((owner, client)).or_default();
+        *sent += 1;
+        CallId::new(owner, client, *sent)
+    }
+
+    /// Adds the scenario and the current state of each node to the details of `violation`.
+    fn add_violation_details(&self, violation: &mut Violation) {
+        let scenario = &self.scenario;
+        violation.details.push(format!(
+            "scenario: {} cores={} shards={} {:?} {:?}",
+            scenario.topology, scenario.cores, scenario.shards, scenario.bounds, scenario.network
+        ));
+        for node in self.nodes.iter() {
+            violation.details.push(format!(
+                "node {} zone {} up={} boot-number={} unsynced-write-batches={}",
+                node.id,
+                node.zone,
+                node.is_up(),
+                node.boot,
+                node.disk.unsynced()
+            ));
+        }
+    }
+
+    pub(crate) const fn keyspace(&self) -> keyspace::KeyspaceView<'_> {
+        keyspace::KeyspaceView {
+            scenario: &self.scenario,
+            nodes: &self.nodes,
+            lineage: self.observer.lineage(),
+            latest_catalog: &self.latest_catalog,
+        }
+    }
+
+    pub(crate) fn loss_budget(&self) -> losses::LossBudget<'_> {
+        losses::LossBudget {
+            losses: &self.losses,
+            scenario: &self.scenario,
+            nodes: &self.nodes,
+            lineage: self.observer.lineage(),
+            latest_catalog: &self.latest_catalog,
+        }
+    }
+
+    /// Adds a line to the trace.
+    pub(crate) fn note(&mut self, line: std::fmt::Arguments<'_>) {
+        self.trace.record(self.queue.now(), line);
+    }
+
+    fn push_input(&mut self, node: usize, core: usize, input: Input) -> CheckerResult {
+        let is_idle = self
+            .nodes
+            .get_mut(node)
+            .is_some_and(|node| node.push(core, input));
+        if is_idle {
+            self.drive_core(node, core)
+        } else {
+            Ok(())
+        }
+    }
+}
+
+/// Creates the clients that send single operations, zone by zone.
+fn new_clients(scenario: &Scenario, streams: RngStreams) -> Vec<KeyValueClient> {
+    let per_zone = scenario.workload.clients_per_zone;
+    let client = |index: usize| {
+        let rng = streams.stream("client", u64::try_from(index).unwrap_or(0));
+        KeyValueClient::new(
+            index,
+            index.checked_div(per_zone).unwrap_or(0),
+            scenario.workload,
+            rng,
+        )
+    };
+    (0..per_zone * usize::from(scenario.topology.zones))
+        .map(client)
+        .collect()
+}
+
+/// Creates the clients that run transactions, zone by zone.
+fn new_txn_clients(scenario: &Scenario, streams: RngStreams) -> Vec<TxnClient> {
+    let txn_clients = scenario.workload.txn_clients_per_zone;
+    let txn_client = |index: usize| {
+        let rng = streams.stream("transactor", u64::try_from(index).unwrap_or(0));
+        let zone = index.checked_div(txn_clients).unwrap_or(0);
+        let domain = if scenario.is_globally_consistent() {
+            0
+        } else {
+            zone
+        };
+        TxnClient::new(index, zone, domain, scenario.workload, rng)
+    };
+    (0..txn_clients * usize::from(scenario.topology.zones))
+        .map(txn_client)
+        .collect()
+}

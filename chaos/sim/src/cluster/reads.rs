@@ -1,0 +1,229 @@
+//! Executes the reads that a core has released, as late as a driver may.
+//!
+//! A read with a pinned snapshot runs at any later time. Any other runs at once, or after the batch of its turn
+//! has been written.
+
+use bytes::Bytes;
+use meridian_causal::{Map, Sibling, SiblingSet};
+use meridian_core::Input;
+use meridian_core::api::field_selection::FieldSelection;
+use meridian_core::api::inputs_outputs::ReleasedRead;
+use meridian_core::api::request::{Query, ReadResult, Response};
+use meridian_core::catalog::Sharding;
+use meridian_core::error::Error;
+
+use super::Cluster;
+use super::event::Event;
+use crate::rng::RandomDraws;
+use crate::violation::{CheckerResult, Violation};
+
+/// The fraction of gets that are compared with the other queries of their key.
+const COMPARED_SHARE: f64 = 0.1;
+
+/// A read that waits for the batch of its turn.
+#[derive(Debug)]
+pub(crate) struct DelayedRead {
+    place: (usize, usize),
+    boot: u64,
+    read: ReleasedRead,
+    /// Whether the key had a version without a TTL when the read was released.
+    had_lasting_version: bool,
+}
+
+impl Cluster {
+    pub(crate) fn schedule_read(
+        &mut self,
+        node: usize,
+        core: usize,
+        read: ReleasedRead,
+    ) -> CheckerResult {
+        let Some(machine) = self.nodes.get(node) else {
+            return Ok(());
+        };
+        let boot = machine.boot;
+        if read.pinned.is_some() {
+            let delay_ns = if self.rng.chance(0.8) {
+                20_000
+            } else {
+                self.rng.between(0, 3_000_000)
+            };
+            let read = Box::new((core, read));
+            self.queue
+                .after(delay_ns, Event::ServeRead { node, boot, read });
+            return Ok(());
+        }
+        if !machine.is_writing(core) || self.rng.chance(0.3) {
+            return self.serve_read(node, boot, core, read);
+        }
+
+        let is_lasting = |one: &Sibling| {
+            one.is_live() && one.content.value().is_some() && one.expires_at_ms.is_none()
+        };
+        let had_lasting_version = self
+            .key_state(node, core, &read)
+            .is_some_and(|set| set.siblings().iter().any(is_lasting));
+        self.delayed_reads.push(DelayedRead {
+            place: (node, core),
+            boot,
+            read,
+            had_lasting_version,
+        });
+        Ok(())
+    }
+
+    /// Serves the reads that have waited for the batch that a core has just written. One batch can delete a key,
+    /// but cannot also drop its tombstone.
+    pub(crate) fn serve_delayed_reads(&mut self, node: usize, core: usize) -> CheckerResult {
+        let due = self
+            .delayed_reads
+            .extract_if(.., |delayed| delayed.place == (node, core));
+        for delayed in due.collect::<Vec<_>>() {
+            let is_checked =
+                delayed.had_lasting_version && self.nodes.live_cores(node, delayed.boot).is_some();
+            if is_checked
+                && self
+                    .key_state(node, core, &delayed.read)
+                    .is_some_and(|set| set.is_empty())
+            {
+                let message = format!(
+                    "n{} erased a key between admitting and serving {:?}",
+                    node + 1,
+                    delayed.read.query
+                );
+                return Err(Violation::new("read", self.queue.now(), message));
+            }
+            self.serve_read(node, delayed.boot, core, delayed.read)?;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn serve_read(
+        &mut self,
+        node: usize,
+        boot: u64,
+        core: usize,
+        read: ReleasedRead,
+    ) -> CheckerResult {
+        let result = self
+            .nodes
+            .live_cores(node, boot)
+            .and_then(|_| self.execute(node, core, &read));
+        match result {
+            None => Ok(()),
+            Some(Ok(result)) if read.peer.is_none() => {
+                self.send_response(read.id.0, Ok(Response::Read(result)));
+                self.compare_queries(node, core, read)
+            }
+            Some(result) => {
+                // The core is in the middle of a step, so it gets the result with its next inputs.
+                let (read, result) = (Box::new(read), Box::new(result));
+                if let Some(machine) = self.nodes.get_mut(node) {
+                    machine.push(core, Input::ReadFinished { read, result });
+                }
+                self.queue.after(0, Event::WakeCore { node, boot, core });
+                Ok(())
+            }
+        }
+    }
+
+    fn execute(
+        &self,
+        node: usize,
+        core: usize,
+        read: &ReleasedRead,
+    ) -> Option<Result<ReadResult, Error>> {
+        let machine = self.nodes.get(node)?;
+        let known = machine
+            .catalog()
+            .and_then(|catalog| catalog.sharding_of(read.keyspace));
+        let sharding =
+            known.unwrap_or_else(|| Sharding::by_key(self.keyspace().shards_of(read.keyspace)));
+        Some(machine.serve_read(core, read, sharding))
+    }
+
+    /// Returns the versions that a read of one key would return now.
+    fn key_state(&self, node: usize, core: usize, read: &ReleasedRead) -> Option<SiblingSet> {
+        let mut result = self.execute(node, core, read)?.ok()?;
+        if let ReadResult::Annotated(annotated) = result {
+            result = annotated.result;
+        }
+        if let ReadResult::Key(set) | ReadResult::StampedKey { set, .. } =
+            result.without_mirror_stamp()
+        {
+            Some(set.clone())
+        } else {
+            None
+        }
+    }
+
+    /// Checks that the queries for a key's metadata and for some of its fields agree with a get of the whole key.
+    fn compare_queries(
+        &mut self,
+        node: usize,
+        core: usize,
+        mut read: ReleasedRead,
+    ) -> CheckerResult {
+        let Query::Get { key } = read.query.clone() else {
+            return Ok(());
+        };
+        let whole = self
+            .rng
+            .chance(COMPARED_SHARE)
+            .then(|| self.key_state(node, core, &read));
+        let Some(whole) = whole.flatten().filter(|set| {
+            set.map()
+                .is_none_or(|map| map.kind().is_none() && map.extent().is_none())
+        }) else {
+            return Ok(());
+        };
+
+        let mut names: Vec<Bytes> = fields(&whole).into_iter().map(|(name, _)| name).collect();
+        names.dedup();
+        names.retain(|_| self.rng.chance(0.5));
+        let selection = FieldSelection::Named(names.clone());
+        let queries = [
+            (Query::Metadata { key: key.clone() }, Vec::new()),
+            (
+                Query::Fields {
+                    key,
+                    selection,
+                    is_stamped: false,
+                },
+                names,
+            ),
+        ];
+        for (query, names) in queries {
+            read.query = query;
+            let mut expected = fields(&whole);
+            expected.retain(|(name, _)| names.contains(name));
+            if let Some(part) = self.key_state(node, core, &read)
+                && (live_versions(&part) != live_versions(&whole) || fields(&part) != expected)
+            {
+                let message = format!(
+                    "on n{}, {:?} returned {part:?}, but a get returned {whole:?}",
+                    node + 1,
+                    read.query
+                );
+                return Err(Violation::new("read", self.queue.now(), message));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Returns the expiry time of each live version, and whether it is a map.
+fn live_versions(set: &SiblingSet) -> Vec<(bool, Option<u64>)> {
+    let live = set.siblings().iter().filter(|sibling| sibling.is_live());
+    let mut versions: Vec<_> = live
+        .map(|one| (one.content.map().is_some(), one.expires_at_ms))
+        .collect();
+    versions.sort_unstable();
+    versions
+}
+
+fn fields(set: &SiblingSet) -> Vec<(Bytes, Bytes)> {
+    let fields = set.map().into_iter().flat_map(Map::fields);
+    fields
+        .map(|field| (field.name.clone(), field.value.clone()))
+        .collect()
+}

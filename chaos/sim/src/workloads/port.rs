@@ -1,0 +1,83 @@
+//! A workload's access to the cluster.
+
+use meridian_core::api::request::Request;
+
+use crate::cluster::Cluster;
+use crate::cluster::client_events::{CallId, ClientEvent, Owner};
+use crate::cluster::event::Event;
+use crate::rng::MS;
+
+/// Sends the requests of one workload, and sets its timers.
+pub(crate) struct Port<'a> {
+    pub(crate) cluster: &'a mut Cluster,
+    pub(crate) owner: Owner,
+}
+
+/// A request with its route and its timing.
+pub(crate) struct Call {
+    /// The index of the sender among the clients of its workload.
+    pub(crate) client: usize,
+    pub(crate) node: usize,
+    pub(crate) request: Request,
+    /// The time that the request needs to reach the node.
+    pub(crate) delay_ns: u64,
+    /// The timeout that the node is told.
+    pub(crate) timeout_ns: u64,
+    /// The time from sending until the client's own timeout.
+    pub(crate) wait_ns: u64,
+}
+
+impl Call {
+    pub(crate) fn new(
+        client: usize,
+        node: usize,
+        request: impl Into<Request>,
+        timeout_ns: u64,
+    ) -> Self {
+        Self {
+            client,
+            node,
+            request: request.into(),
+            delay_ns: MS,
+            timeout_ns,
+            wait_ns: MS + timeout_ns,
+        }
+    }
+}
+
+impl Port<'_> {
+    pub(crate) const fn now(&self) -> u64 {
+        self.cluster.now()
+    }
+
+    /// Returns the timestamp for a new op id of a client in `zone`.
+    pub(crate) fn stamp_ms(&self, zone: usize) -> u64 {
+        let nodes = &self.cluster.nodes;
+        let machine = nodes.get(nodes.first_in(zone));
+        machine.map_or(0, |machine| machine.clock.stamp_ms(self.now()))
+    }
+
+    /// Sets a timer, whose number has a meaning only for the workload.
+    pub(crate) fn wake_after(&mut self, delay_ns: u64, timer: usize) {
+        self.schedule(delay_ns, ClientEvent::Timer(self.owner, timer));
+    }
+
+    /// Sends a request. The workload gets its timeout in any case, and its response unless that is lost.
+    pub(crate) fn send(&mut self, call: Call) -> CallId {
+        let id = self.cluster.next_call_id(self.owner, call.client);
+        let arrival = ClientEvent::Request {
+            node: call.node,
+            id,
+            timeout_ns: call.timeout_ns,
+            request: Box::new(call.request),
+        };
+
+        self.schedule(call.delay_ns, arrival);
+        self.schedule(call.wait_ns, ClientEvent::Outcome(id, Box::new(None)));
+        id
+    }
+
+    fn schedule(&mut self, delay_ns: u64, event: ClientEvent) {
+        self.cluster.queue.after(delay_ns, Event::Client(event));
+    }
+}
