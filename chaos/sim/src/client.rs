@@ -133,8 +133,7 @@ pub struct KeyValueClient {
     pub rng: SmallRng,
     /// The operation in progress, if any.
     pub running: Option<RunningOp>,
-    /// The number of attempts started so far, over all operations.
-    pub attempts: u32,
+
     profile: WorkloadProfile,
     values_written: u64,
     /// The writes that the client has made or read in its read-your-writes session, per shard.
@@ -154,7 +153,6 @@ impl KeyValueClient {
             zone,
             rng,
             running: None,
-            attempts: 0,
             profile,
             values_written: 0,
             session: SessionVector::new(),

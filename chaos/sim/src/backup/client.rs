@@ -12,7 +12,7 @@
 //! If the view is lost, the shards that were read completely from it become the base for
 //! incremental reads from the next view. They are never part of the resulting backup themselves.
 //!
-//! This module does no I/O and has no clock; `world::backups` sends its requests.
+//! This module does no I/O and has no clock; `workloads::backups` sends its requests.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -67,10 +67,6 @@ impl BackupStep {
 /// The state machine of a client that makes one backup after another.
 #[derive(Debug)]
 pub struct BackupClient {
-    /// Number of requests sent so far.
-    pub sent: u64,
-    /// The sequence number of the request in flight, or 0 between requests.
-    pub pending: u64,
     /// Statistics about this client's backups.
     pub counts: BackupCounts,
     rng: SmallRng,
@@ -100,8 +96,6 @@ impl BackupClient {
     /// pauses for at most `pause_ns` between two backups.
     pub fn new(shards: u16, pause_ns: u64, rng: SmallRng) -> Self {
         Self {
-            sent: 0,
-            pending: 0,
             counts: BackupCounts::default(),
             rng,
             shards,

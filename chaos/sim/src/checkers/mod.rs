@@ -126,6 +126,8 @@ pub struct RunObserver {
     /// Zones that have lost their only disk. Until such a zone has recovered all data from the
     /// other zones, a write there without a causal context becomes a sibling of the older value.
     wiped_zones: BTreeSet<usize>,
+    /// Whether last-writer-wins was requested at any time.
+    pub has_used_lww: bool,
 }
 
 impl RunObserver {
@@ -226,6 +228,7 @@ impl RunObserver {
         conflicts: ConflictPolicy,
         clock_spread_ms: u64,
     ) {
+        self.has_used_lww |= conflicts.is_lww();
         let now_ms = now / MS + self.expiry.skipped_ms;
         self.losers
             .record_policy(now_ms, conflicts, clock_spread_ms);

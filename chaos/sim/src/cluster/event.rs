@@ -78,39 +78,11 @@ pub(crate) enum Event {
         /// The response or error.
         result: Box<Result<Response, Error>>,
     },
-    /// A key-value client starts its next operation or its next attempt.
-    WakeClient {
-        /// The index of the client.
-        client: usize,
-    },
-    /// A transaction client starts its next transaction or retries a request.
-    WakeTxn {
-        /// The index of the client.
-        client: usize,
-    },
     /// The timeout of a client's request expires.
     Timeout {
         /// The id of the request.
         id: u64,
     },
-    /// A counter client starts its next write or retries the current one.
-    WakeCounter {
-        /// The index of the client.
-        client: usize,
-    },
-
-    /// A caching client sends its next request.
-    WakeCache {
-        /// The index of the client.
-        cache: usize,
-    },
-    /// A watcher sends its next request.
-    WakeWatcher {
-        /// The index of the watcher.
-        watcher: usize,
-    },
-    /// The backup client starts a backup or sends its next request.
-    WakeBackup,
 
     /// The operator starts an action or retries it.
     Operate {

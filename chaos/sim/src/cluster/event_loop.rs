@@ -28,10 +28,7 @@ impl Cluster {
         for node in 0..self.nodes.len() {
             self.start_node(node)?;
         }
-        for client in 0..self.clients.len() {
-            let pause = self.rng.between(0, 1000 * MS);
-            self.queue.after(pause, Event::WakeClient { client });
-        }
+
         for (number, (at, _)) in self.scenario.script.iter().enumerate() {
             self.queue.at(*at, Event::Scripted(number));
         }
@@ -40,15 +37,7 @@ impl Cluster {
         {
             self.queue.at(at, Event::Operate { action, attempt: 0 });
         }
-        for client in 0..self.txn_clients.len() {
-            let pause = self.rng.between(0, 1000 * MS);
-            self.queue.after(pause, Event::WakeTxn { client });
-        }
-        self.schedule_backups();
-        self.schedule_counter_clients();
 
-        self.schedule_cache_clients();
-        self.schedule_watchers();
         self.schedule_wan_step();
         self.schedule_death_step();
         self.schedule_scrub_step();
@@ -67,7 +56,7 @@ impl Cluster {
 
         loop {
             self.sync_machines();
-            std::mem::replace(&mut self.deferred_check, Ok(()))?;
+
             let Some(event) = self.queue.pop() else {
                 let message = "the simulator ran out of events before the run finished".to_owned();
                 return Err(Violation::new("liveness", self.now(), message));
@@ -106,15 +95,9 @@ impl Cluster {
             Event::Response { id, result } if id >> 32 == REBUILDS => {
                 self.on_rebuild_response(id, result.is_ok());
             }
-            Event::Response { id, result } => self.on_response(id, *result),
-            Event::WakeClient { client } => self.wake_client(client),
-            Event::WakeTxn { client } => self.wake_txn_client(client),
-            Event::WakeCounter { client: counter } => self.wake_counter_client(counter),
-            Event::WakeWatcher { watcher } => self.wake_watcher(watcher),
-            Event::WakeCache { cache } => self.wake_cache_client(cache),
-            Event::WakeBackup => self.wake_backup_client(),
+            Event::Response { id, result } => self.on_operator_result(id, Some(*result)),
             Event::Operate { action, attempt } => self.run_operator_action(action, attempt),
-            Event::Timeout { id } => self.on_timeout(id),
+            Event::Timeout { id } => self.on_operator_result(id, None),
             Event::SwitchRelease { node } => self.switch_release(node),
             Event::SendClocks { node, boot } => self.send_clock_reports(node, boot),
             Event::ClockReport {
@@ -275,15 +258,10 @@ impl Cluster {
         if self.is_dropping_requests(node) {
             return Ok(());
         }
-        let Some((request, target)) = translate(self, node, CallId(RequestId(id)), request) else {
+        let Some((request, _)) = translate(self, node, CallId(RequestId(id)), request) else {
             return Ok(());
         };
-        if let Some(target) = target {
-            if !self.record_target(id, target.keyspace, target.logs) {
-                return Ok(());
-            }
-            self.record_cache_target(id, target.keyspace);
-        }
+
         let core = self.core_for_request(node, &request.body);
         let zone = crate::node::zone_id(self.scenario.topology.zone_of(node));
         self.observer.record_request(id, &request.body, zone);
@@ -443,13 +421,7 @@ impl Cluster {
                     .record(now, format_args!("response {id} ok={is_ok} {text}"));
             }
             other @ (Event::ServeRead { .. }
-            | Event::WakeClient { .. }
-            | Event::WakeTxn { .. }
             | Event::Timeout { .. }
-            | Event::WakeBackup
-            | Event::WakeCounter { .. }
-            | Event::WakeCache { .. }
-            | Event::WakeWatcher { .. }
             | Event::Operate { .. }
             | Event::SwitchRelease { .. }
             | Event::SendClocks { .. }

@@ -337,9 +337,6 @@ impl Cluster {
             self.set_disk_condition(node, NodeCondition::Healthy)?;
         }
         self.start_partial_partition();
-        if self.backups.is_some() {
-            self.queue.after(0, Event::WakeBackup);
-        }
 
         Ok(())
     }

@@ -7,14 +7,10 @@
 //! Start with `event_loop` and `core_outputs`.
 
 mod aimed_faults;
-mod backups;
-mod cache_clients;
 pub(crate) mod client_events;
-mod clients;
 mod clock_sync;
 mod core_outputs;
 mod corruption;
-mod counter_clients;
 mod disk_full;
 mod disk_replacement;
 pub(crate) mod event;
@@ -39,10 +35,7 @@ pub(crate) mod request_translation;
 mod scripted_faults;
 mod stability;
 mod stale_disks;
-mod txn_clients;
-mod users;
 mod wan_faults;
-mod watch_clients;
 mod zone_copies;
 mod zone_disk_loss;
 mod zone_retirement;
@@ -54,8 +47,9 @@ use meridian_core::catalog::{Catalog, Keyspace};
 use meridian_core::ids::KeyspaceId;
 use meridian_core::{Input, Outputs};
 
+use crate::backup::CompletedBackup;
 use crate::checkers::RunObserver;
-use crate::client::{KeyValueClient, WorkloadKeys};
+use crate::client::WorkloadKeys;
 use crate::event_queue::EventQueue;
 use crate::forward_deliveries::ForwardDeliveries;
 use crate::history::{ClientAction, OperationHistory, level_name};
@@ -66,7 +60,6 @@ use crate::rng::RngStreams;
 use crate::run_result::{RunResult, RunStats};
 use crate::scenario::Scenario;
 use crate::trace::TraceWriter;
-use crate::transact::TxnClient;
 use crate::transact::anomaly_checks::{TxnRecord, count_by_status};
 use crate::violation::{CheckerResult, Violation};
 use client_events::{CallId, Owner};
@@ -84,8 +77,6 @@ pub(crate) struct Cluster {
     zone_copies: zone_copies::ZoneCopyState,
     pub(crate) deaths: node_deaths::DeathFaults,
     pub(crate) scrub: rebuilds::ScrubState,
-    pub(crate) clients: Vec<KeyValueClient>,
-    pub(crate) txn_clients: Vec<TxnClient>,
     pub(crate) records: Vec<TxnRecord>,
     pub(crate) aimed: aimed_faults::AimedFaults,
     stability: stability::StabilityChecker,
@@ -120,8 +111,7 @@ pub(crate) struct Cluster {
     /// The time at which the current `WrongClocks` fault ends. Until then, some wall clock may be
     /// wrong.
     clocks_wrong_until: u64,
-    /// Holds a violation that was found in a response, until the event loop returns it.
-    pub(crate) deferred_check: CheckerResult,
+
     /// The time at which the faults were healed.
     pub(crate) healed_at_ns: u64,
     pub(crate) lasting_cut: partial_partition::LastingCut,
@@ -130,12 +120,7 @@ pub(crate) struct Cluster {
     /// The node and the start number of a tick that the workloads are being told about.
     ticking: Option<(usize, u64)>,
     pub(crate) operator: operators::OperatorState,
-    /// The backup client, in runs that have one.
-    pub(crate) backups: Option<backups::BackupState>,
-    pub(crate) users: users::UserWorkload,
-    pub(crate) counters: counter_clients::CounterClients,
-    pub(crate) caches: cache_clients::CacheClients,
-    pub(crate) watchers: watch_clients::WatchClients,
+    pub(crate) latest_backup: Option<CompletedBackup>,
     pub(crate) corruption: corruption::CorruptionFault,
     /// The paused nodes, each with the time at which it resumes.
     pub(crate) paused: BTreeMap<usize, u64>,
@@ -174,8 +159,6 @@ impl Cluster {
             wan: wan_faults::WanFaults::new(&scenario, streams),
             deaths: node_deaths::DeathFaults::new(streams),
             scrub: rebuilds::ScrubState::new(streams),
-            clients: new_clients(&scenario, streams),
-            txn_clients: new_txn_clients(&scenario, streams),
             records: Vec::new(),
             aimed: aimed_faults::AimedFaults::new(&scenario, streams),
             stability: stability::StabilityChecker::default(),
@@ -200,24 +183,15 @@ impl Cluster {
             losses: losses::Losses::default(),
             stale_disks: stale_disks::StaleDiskState::default(),
             clocks_wrong_until: 0,
-            deferred_check: Ok(()),
+
             healed_at_ns: 0,
             lasting_cut: partial_partition::LastingCut::default(),
             calls: BTreeMap::new(),
             ticking: None,
             operator: operators::OperatorState::new(streams),
-            users: users::UserWorkload::new(streams),
-            counters: counter_clients::CounterClients::new(
-                usize::from(topology.zones),
-                streams,
-                scenario.injected_bugs.tiny_collections.is_on(),
-            ),
+
             corruption: corruption::CorruptionFault::new(streams),
-            caches: cache_clients::CacheClients::new(&scenario, streams),
-            watchers: watch_clients::WatchClients::new(&scenario, streams),
-            backups: scenario
-                .backup_pause_ns
-                .map(|pause_ns| backups::BackupState::new(scenario.shards, pause_ns, streams)),
+            latest_backup: None,
             paused: BTreeMap::new(),
             arrivals: (!scenario.script.is_empty()).then(EffectArrivals::default),
             scenario,
@@ -245,8 +219,7 @@ impl Cluster {
         self.stats.read_leases = self.observer.read_leases_checked();
         self.stats.transactions = count_by_status(&self.records);
         self.stats.alters = self.observer.lineage().counts();
-        let backups = self.backups.as_ref();
-        self.stats.backups = backups.map_or_else(Default::default, |state| state.client.counts);
+
         (self.stats.mirror_reads, self.stats.generations) = self.observer.mirror_check_counts();
         if let Some(violation) = &mut violation {
             self.add_violation_details(violation);
@@ -326,39 +299,4 @@ impl Cluster {
             Ok(())
         }
     }
-}
-
-/// Creates the clients that send single operations, zone by zone.
-fn new_clients(scenario: &Scenario, streams: RngStreams) -> Vec<KeyValueClient> {
-    let per_zone = scenario.workload.clients_per_zone;
-    let client = |index: usize| {
-        let rng = streams.stream("client", u64::try_from(index).unwrap_or(0));
-        KeyValueClient::new(
-            index,
-            index.checked_div(per_zone).unwrap_or(0),
-            scenario.workload,
-            rng,
-        )
-    };
-    (0..per_zone * usize::from(scenario.topology.zones))
-        .map(client)
-        .collect()
-}
-
-/// Creates the clients that run transactions, zone by zone.
-fn new_txn_clients(scenario: &Scenario, streams: RngStreams) -> Vec<TxnClient> {
-    let txn_clients = scenario.workload.txn_clients_per_zone;
-    let txn_client = |index: usize| {
-        let rng = streams.stream("transactor", u64::try_from(index).unwrap_or(0));
-        let zone = index.checked_div(txn_clients).unwrap_or(0);
-        let domain = if scenario.is_globally_consistent() {
-            0
-        } else {
-            zone
-        };
-        TxnClient::new(index, zone, domain, scenario.workload, rng)
-    };
-    (0..txn_clients * usize::from(scenario.topology.zones))
-        .map(txn_client)
-        .collect()
 }

@@ -22,7 +22,6 @@ use meridian_core::ids::KeyspaceId;
 use super::Cluster;
 use super::client_events::CallId;
 use super::keyspace::KEYSPACE_NAME;
-use super::request_ids::{split_attempt_id, split_txn_id};
 use crate::key_prefixes::RATE_LIMIT_KEY;
 use crate::node::zone_id;
 use crate::transact::program::is_fork_key;
@@ -98,33 +97,6 @@ fn expiry_time(cluster: &Cluster, node: usize, ttl_ms: Option<u64>) -> Option<u6
     let mut running = cluster.nodes.iter().filter(|node| node.is_up());
     let all_synced = running.all(|node| node.clock.is_certain());
     Some(wall_ms + ttl_ms.filter(|_| all_synced)?)
-}
-
-impl Cluster {
-    /// Records which keyspace the request with id `id` was routed to. Returns `false` if the
-    /// request must not be sent to that keyspace.
-    pub(crate) fn record_target(
-        &mut self,
-        id: u64,
-        keyspace: KeyspaceId,
-        logs: ShardLogIds,
-    ) -> bool {
-        if let Some(txn_request) = split_txn_id(id) {
-            return self.record_txn_target(txn_request, keyspace, logs);
-        }
-        let (client, attempt) = split_attempt_id(id);
-        let running = self
-            .clients
-            .get(client)
-            .and_then(|entry| entry.running.as_ref());
-        let running = running.filter(|running| running.attempt == attempt);
-        let operation = running.map(|running| running.operation);
-        if let Some(operation) = operation.and_then(|index| self.history.operations.get_mut(index))
-        {
-            operation.keyspace = keyspace;
-        }
-        true
-    }
 }
 
 /// Returns the keyspace that a forced failover replaced, for some of the requests to its old home

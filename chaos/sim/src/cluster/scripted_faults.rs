@@ -78,13 +78,7 @@ impl Event {
             | Self::SendClocks { node, .. } => Some(*node),
             Self::Deliver { to, .. } | Self::ClockReport { to, .. } => Some(*to),
             Self::Response { .. }
-            | Self::WakeClient { .. }
-            | Self::WakeTxn { .. }
             | Self::Timeout { .. }
-            | Self::WakeBackup
-            | Self::WakeCounter { .. }
-            | Self::WakeCache { .. }
-            | Self::WakeWatcher { .. }
             | Self::Operate { .. }
             | Self::SwitchRelease { .. }
             | Self::Retire(_)

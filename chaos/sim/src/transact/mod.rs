@@ -7,7 +7,7 @@
 //!   transaction validates its reads.
 //! * `anomaly_checks` verifies the results.
 //!
-//! `world::txn_clients` sends the requests and receives the responses. The checkers for transaction
+//! `workloads::transactions` sends the requests and receives the responses. The checkers for transaction
 //! histories are in `serializability`.
 
 pub mod anomaly_checks;
@@ -41,8 +41,7 @@ pub struct TxnClient {
     pub running: Option<TxnExecution>,
     /// The time at which the current transaction started.
     pub invoke_ns: u64,
-    /// The number of requests sent so far.
-    pub sent: u32,
+
     /// The number of the request whose response is awaited, or 0 while the client pauses.
     pub awaited_request: u32,
     /// The logical process id under which the client appears in the transaction history. As in
@@ -69,7 +68,7 @@ impl TxnClient {
             rng,
             running: None,
             invoke_ns: 0,
-            sent: 0,
+
             awaited_request: 0,
             process: u64::try_from(index).unwrap_or(0),
             values_written: 0,

@@ -93,7 +93,7 @@ struct LockClient {
 
 /// All lock clients of a run.
 #[derive(Debug)]
-pub(crate) struct LockClients {
+pub(super) struct LockClients {
     rng: SmallRng,
     clients: Vec<LockClient>,
     /// The number of mirror promotions (forced failovers) that happened at least an hour ago. A
@@ -116,7 +116,7 @@ const fn lease_deadline(sent_at: u64, ttl_ns: u64) -> u64 {
 }
 
 impl LockClients {
-    pub(crate) fn new(scenario: &Scenario) -> Self {
+    pub(super) fn new(scenario: &Scenario) -> Self {
         let client = |index: usize| LockClient {
             zone: index / CLIENTS_PER_ZONE,
 

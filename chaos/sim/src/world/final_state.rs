@@ -39,7 +39,7 @@ impl FinalStateReader<'_> {
             at_ns: self.cluster.now(),
             lineage: self.cluster.observer.lineage().clone(),
             cuts: self.cluster.observer.cuts(),
-            used_lww: self.cluster.counters.has_used_lww(),
+            used_lww: self.cluster.observer.has_used_lww,
             recovered: None,
             retired: self
                 .cluster

@@ -18,7 +18,7 @@ use crate::run_result::RunResult;
 use crate::scenario::Scenario;
 use crate::simulation::OrdinarySimulation;
 use crate::trace::TraceWriter;
-use crate::transact::anomaly_checks::check_transactions;
+
 use crate::violation::CheckerResult;
 use crate::workloads;
 
@@ -55,14 +55,9 @@ impl World {
         sim.run_until_resumed()?;
 
         liveness::await_convergence(sim)?;
-        sim.cluster.check_users()?;
+
         final_state::check(&sim.cluster)?;
-        let observer = &sim.cluster.observer;
-        check_transactions(
-            &sim.cluster.records,
-            observer.lineage().first_promoted(),
-            observer.wiped_zones(),
-        )?;
+
         sim.finish_workloads()?;
 
         restore::restore_latest_backup(sim)

@@ -49,12 +49,7 @@ struct RestoreState {
 
 /// Restores the latest backup, if the run has made one.
 pub(super) fn restore_latest_backup(sim: &mut OrdinarySimulation) -> CheckerResult {
-    let Some(backup) = sim
-        .cluster
-        .backups
-        .as_mut()
-        .and_then(|state| state.latest.take())
-    else {
+    let Some(backup) = sim.cluster.latest_backup.take() else {
         return Ok(());
     };
     let policy = sim
@@ -123,9 +118,7 @@ impl RestoreState {
         let now = sim.now();
         let failures = self.collect_responses(now, &mut sim.responses);
         if let Some(zones) = self.client.result() {
-            if let Some(backups) = &mut sim.cluster.backups {
-                backups.client.counts.restored += 1;
-            }
+            sim.cluster.stats.backups.restored += 1;
             let mut zones = zones.iter();
             zones.try_for_each(|(zone, keys)| {
                 let id = self.client.keyspace();

@@ -19,12 +19,7 @@ impl LivenessState {
     /// Describes why the cluster has not converged, based on the responses to the last round of
     /// status and test requests. Returns `None` if it has converged.
     pub(super) fn check_convergence(&mut self, sim: &mut OrdinarySimulation) -> Option<String> {
-        if let Some(reason) = sim
-            .cluster
-            .pending_replacement()
-            .or_else(|| sim.cluster.pending_client())
-            .or_else(|| sim.obstacle())
-        {
+        if let Some(reason) = sim.cluster.pending_replacement().or_else(|| sim.obstacle()) {
             return Some(reason);
         }
         let changes = sim
@@ -32,10 +27,10 @@ impl LivenessState {
             .pending_alter()
             .or_else(|| sim.cluster.pending_upgrade());
         let changes = changes.or_else(|| sim.cluster.pending_retirement());
-        let changes = changes.or_else(|| sim.cluster.pending_user_sync());
+
         let changes = changes.or_else(|| sim.cluster.pending_rebuild());
         let unfinished = changes.or_else(|| sim.cluster.pending_rebalance());
-        if let Some(reason) = unfinished.or_else(|| sim.cluster.pending_backup()) {
+        if let Some(reason) = unfinished {
             return Some(reason);
         }
         if self.probes.is_empty() {

@@ -5,25 +5,24 @@
 //! node of the zone, so consecutive pages come from different replicas. `checkers::watches` checks
 //! the pages.
 
-use az::SaturatingAs;
 use bytes::Bytes;
-use meridian_core::api::request::{Query, Read, ReadLevel, ReadResult, Request, Response};
+use meridian_core::api::request::{Query, Read, ReadLevel, ReadResult, Response};
 use meridian_core::api::watch::{
     ChangesQuery, ChangesRequest, WatchPageLimits, WatchResult, WatchSelection,
 };
-use meridian_core::error::Error;
 use meridian_core::ids::{GroupId, KeyspaceId, ShardId};
 use meridian_core::reads::watch::ChangePosition;
 use rand::rngs::SmallRng;
 
-use super::Cluster;
-use super::event::Event;
-use super::keyspace::KEYSPACE_NAME;
-use super::request_ids::{WATCHERS, split_attempt_id};
+use super::port::{Call, Port};
+use super::workload::Workload;
 use crate::checkers::WatchChecker;
+use crate::cluster::client_events::{CallId, Outcome};
+use crate::cluster::keyspace::KEYSPACE_NAME;
 use crate::node::zone_id;
 use crate::rng::{MS, RandomDraws, RngStreams, SEC};
 use crate::scenario::Scenario;
+use crate::violation::CheckerResult;
 use crate::violation::Violation;
 
 const PAUSE_NS: (u64, u64) = (20 * MS, 300 * MS);
@@ -37,7 +36,7 @@ const PAGE_LIMITS: WatchPageLimits = WatchPageLimits {
 
 /// All watchers of a run.
 #[derive(Debug)]
-pub(crate) struct WatchClients {
+pub(super) struct WatchClients {
     rng: SmallRng,
     clients: Vec<WatchClient>,
     checker: WatchChecker,
@@ -50,32 +49,9 @@ struct WatchClient {
     /// The watched group, and the position up to which its changes have been delivered.
     cursor: Option<(GroupId, ChangePosition)>,
     has_unread_changes: bool,
-    sent: u64,
-    /// The id and the query of the request in flight.
-    pending: Option<(u64, ChangesQuery)>,
-}
 
-impl WatchClients {
-    /// Creates the watchers. They exist in the runs with caching clients, because only those runs
-    /// retain changes.
-    pub(crate) fn new(scenario: &Scenario, streams: RngStreams) -> Self {
-        let zones = (0..usize::from(scenario.topology.zones)).filter(|_| scenario.has_caches);
-        let slots =
-            zones.flat_map(|zone| (0..scenario.shards).flat_map(move |shard| [(zone, shard); 2]));
-        let watcher = |(zone, shard)| WatchClient {
-            zone,
-            shard: ShardId(shard),
-            cursor: None,
-            has_unread_changes: false,
-            sent: 0,
-            pending: None,
-        };
-        Self {
-            rng: streams.stream("watching", 0),
-            clients: slots.map(watcher).collect(),
-            checker: WatchChecker::default(),
-        }
-    }
+    /// The id and the query of the request in flight.
+    pending: Option<(CallId, ChangesQuery)>,
 }
 
 impl WatchClient {
@@ -137,81 +113,104 @@ impl WatchClient {
     }
 }
 
-impl Cluster {
-    pub(crate) fn schedule_watchers(&mut self) {
-        for watcher in 0..self.watchers.clients.len() {
-            let pause = self.watchers.rng.between(SEC, 3 * SEC);
-            self.queue.after(pause, Event::WakeWatcher { watcher });
+impl WatchClients {
+    /// Creates the watchers. They exist in the runs with caching clients, because only those runs
+    /// retain changes.
+    pub(super) fn new(scenario: &Scenario) -> Self {
+        let zones = (0..usize::from(scenario.topology.zones)).filter(|_| scenario.has_caches);
+        let slots =
+            zones.flat_map(|zone| (0..scenario.shards).flat_map(move |shard| [(zone, shard); 2]));
+        let watcher = |(zone, shard)| WatchClient {
+            zone,
+            shard: ShardId(shard),
+            cursor: None,
+            has_unread_changes: false,
+
+            pending: None,
+        };
+        Self {
+            rng: RngStreams::new(scenario.seed).stream("watching", 0),
+            clients: slots.map(watcher).collect(),
+            checker: WatchChecker::default(),
         }
     }
 
-    pub(crate) fn wake_watcher(&mut self, index: usize) {
+    fn wake_watcher(&mut self, port: &mut Port<'_>, index: usize) {
         let Some((zone, shard)) = self
-            .watchers
             .clients
             .get(index)
             .map(|found| (found.zone, found.shard))
         else {
             return;
         };
-        if self.is_healing || self.nodes.in_zone(zone).is_empty() {
+        if port.cluster.is_healing || port.cluster.nodes.in_zone(zone).is_empty() {
             return;
         }
-        let choice = self.watchers.rng.index(60);
-        let node = self.nodes.pick_in(zone, choice);
-        let group = self.nodes.catalog_of(node).and_then(|catalog| {
+        let choice = self.rng.index(60);
+        let node = port.cluster.nodes.pick_in(zone, choice);
+        let group = port.cluster.nodes.catalog_of(node).and_then(|catalog| {
             let keyspace = catalog.keyspace_named(KEYSPACE_NAME)?.id;
             Some(catalog.serving_group(keyspace, shard, zone_id(zone))?.id)
         });
-        let Some((watcher, group)) = self.watchers.clients.get_mut(index).zip(group) else {
-            return self.pause_watcher(index);
+        let Some((watcher, group)) = self.clients.get_mut(index).zip(group) else {
+            return self.pause_watcher(port, index);
         };
-        watcher.sent += 1;
-        let id = WATCHERS << 32 | u64::try_from(index).unwrap_or(0) << 24 | watcher.sent;
         let query = watcher.next_query(group);
-        watcher.pending = Some((id, query.clone()));
-        let request = Box::new(Request::from(Read {
+        let read = Read {
             keyspace: KeyspaceId::DEFAULT,
             level: ReadLevel::Eventual,
-            query: Query::Changes(Box::new(query)),
+            query: Query::Changes(Box::new(query.clone())),
             session: None,
-        }));
-        let timeout_ns = TIMEOUT_NS;
-        self.queue.after(
-            MS,
-            Event::Request {
-                node,
-                id,
-                timeout_ns,
-                request,
-            },
-        );
-        self.queue.after(TIMEOUT_NS + MS, Event::Timeout { id });
+        };
+        watcher.pending = Some((port.send(Call::new(index, node, read, TIMEOUT_NS)), query));
     }
 
     /// Handles the result of a watcher's request; `None` means a timeout.
-    pub(crate) fn on_watch_result(&mut self, id: u64, result: Option<Result<Response, Error>>) {
-        let index = (split_attempt_id(id).1 >> 24).saturating_as::<usize>();
-        let Some(watcher) = self.watchers.clients.get_mut(index) else {
-            return;
+    fn on_watch_result(
+        &mut self,
+        port: &mut Port<'_>,
+        id: CallId,
+        result: Outcome,
+    ) -> CheckerResult {
+        let index = id.client();
+        let Some(watcher) = self.clients.get_mut(index) else {
+            return Ok(());
         };
         let Some((_, query)) = watcher.pending.take_if(|(pending, _)| *pending == id) else {
-            return;
+            return Ok(());
         };
         if let Some(Ok(Response::Read(ReadResult::Changes(result)))) = result {
-            match watcher.on_result(&query, result, &mut self.watchers.checker) {
-                Ok(events) => self.stats.watch_events += u64::try_from(events).unwrap_or(0),
+            match watcher.on_result(&query, result, &mut self.checker) {
+                Ok(events) => port.cluster.stats.watch_events += u64::try_from(events).unwrap_or(0),
                 Err(message) => {
                     let message = format!("group {}: {message}", query.group);
-                    self.deferred_check = Err(Violation::new("watches", self.queue.now(), message));
+                    return Err(Violation::new("watches", port.now(), message));
                 }
             }
         }
-        self.pause_watcher(index);
+        self.pause_watcher(port, index);
+        Ok(())
     }
 
-    fn pause_watcher(&mut self, watcher: usize) {
-        let pause = self.watchers.rng.between(PAUSE_NS.0, PAUSE_NS.1);
-        self.queue.after(pause, Event::WakeWatcher { watcher });
+    fn pause_watcher(&mut self, port: &mut Port<'_>, watcher: usize) {
+        let pause = self.rng.between(PAUSE_NS.0, PAUSE_NS.1);
+        port.wake_after(pause, watcher);
+    }
+}
+
+impl Workload for WatchClients {
+    fn start(&mut self, port: &mut Port<'_>) {
+        for client in 0..self.clients.len() {
+            port.wake_after(self.rng.between(SEC, 3 * SEC), client);
+        }
+    }
+
+    fn on_timer(&mut self, port: &mut Port<'_>, client: usize) -> CheckerResult {
+        self.wake_watcher(port, client);
+        Ok(())
+    }
+
+    fn on_outcome(&mut self, port: &mut Port<'_>, id: CallId, outcome: Outcome) -> CheckerResult {
+        self.on_watch_result(port, id, outcome)
     }
 }

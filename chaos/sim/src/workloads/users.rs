@@ -6,30 +6,33 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use meridian_core::api::request::{ControlRequest, Request, Response};
+use meridian_core::api::request::{ControlRequest, Response};
 use meridian_core::api::users::UsersRequest;
-use meridian_core::error::{EffectStatus, Error};
+use meridian_core::error::EffectStatus;
 use rand::rngs::SmallRng;
 
-use super::Cluster;
-use super::event::Event;
-use super::request_ids::USERS;
-use crate::rng::{MS, RandomDraws, RngStreams, SEC};
+use super::port::{Call, Port};
+use crate::cluster::Cluster;
+use crate::cluster::client_events::{CallId, Outcome};
+use crate::rng::{RandomDraws, RngStreams, SEC};
 use crate::violation::{CheckerResult, Violation};
 
 /// Number of distinct user names. It is small, so that names are deleted and reused.
 const NAMES: usize = 4;
+
+/// The index under which this client sends its requests, beside the backup client.
+pub(super) const USERS_CLIENT: usize = 1;
 
 /// The timeout of one request.
 const TIMEOUT_NS: u64 = 2 * SEC;
 
 /// The state of the client that creates and deletes users.
 #[derive(Debug)]
-pub(crate) struct UserWorkload {
+pub(super) struct UserWorkload {
     rng: SmallRng,
-    sent: u64,
+
     /// The request in flight: its id, the user name, and whether it is a delete.
-    pending: Option<(u64, String, bool)>,
+    pending: Option<(CallId, String, bool)>,
     /// For each user name, whether the last acknowledged change was a delete. Valid only for names
     /// that are not in `indeterminate`.
     is_deleted: BTreeMap<String, bool>,
@@ -39,10 +42,10 @@ pub(crate) struct UserWorkload {
 }
 
 impl UserWorkload {
-    pub(crate) fn new(streams: RngStreams) -> Self {
+    pub(super) fn new(streams: RngStreams) -> Self {
         Self {
             rng: streams.stream("people", 0),
-            sent: 0,
+
             pending: None,
             is_deleted: BTreeMap::new(),
             indeterminate: BTreeSet::new(),
@@ -62,58 +65,50 @@ impl UserWorkload {
         };
         (request, user, is_delete)
     }
-}
 
-impl Cluster {
     /// Randomly creates or deletes a user, unless the previous request is still in flight.
-    pub(crate) fn change_users(&mut self) {
-        let nodes = self.nodes.len();
-        if self.is_healing || self.users.pending.is_some() || self.users.rng.chance(0.5) {
+    pub(super) fn change_users(&mut self, port: &mut Port<'_>) {
+        let nodes = port.cluster.nodes.len();
+        if port.cluster.is_healing || self.pending.is_some() || self.rng.chance(0.5) {
             return;
         }
-        let (request, user, is_delete) = self.users.random_request();
-        self.users.sent += 1;
-        let id = (USERS << 32) | self.users.sent;
-        self.users.pending = Some((id, user, is_delete));
-        let node = self.users.rng.index(nodes);
-        let event = Event::Request {
-            node,
-            id,
-            timeout_ns: TIMEOUT_NS,
-            request: Box::new(Request::Control(ControlRequest::Users(Box::new(request)))),
+        let (request, user, is_delete) = self.random_request();
+        let (node, request) = (
+            self.rng.index(nodes),
+            ControlRequest::Users(Box::new(request)),
+        );
+        let call = Call {
+            wait_ns: TIMEOUT_NS + SEC,
+            ..Call::new(USERS_CLIENT, node, request, TIMEOUT_NS)
         };
-        self.queue.after(MS, event);
-        self.queue.after(TIMEOUT_NS + SEC, Event::Timeout { id });
+        self.pending = Some((port.send(call), user, is_delete));
     }
 
     /// Handles the result of a request that changes a user; `None` means a timeout.
-    pub(crate) fn on_user_result(&mut self, id: u64, result: Option<Result<Response, Error>>) {
-        let workload = &mut self.users;
-        let Some((_, user, is_delete)) = workload
-            .pending
-            .take_if(|(pending_id, ..)| *pending_id == id)
+    pub(super) fn on_user_result(&mut self, id: CallId, result: Outcome) {
+        let Some((_, user, is_delete)) = self.pending.take_if(|(pending_id, ..)| *pending_id == id)
         else {
             return;
         };
         match result {
             Some(Ok(Response::UsersChanged(revision))) => {
-                workload.revision = workload.revision.max(revision);
-                workload.is_deleted.insert(user, is_delete);
+                self.revision = self.revision.max(revision);
+                self.is_deleted.insert(user, is_delete);
             }
             Some(Err(error)) if error.effect() == EffectStatus::None => {}
             Some(_) | None => {
-                workload.indeterminate.insert(user);
+                self.indeterminate.insert(user);
             }
         }
     }
 
     /// Describes a node that has not yet received the last acknowledged revision of the user list,
     /// if there is one.
-    pub(crate) fn pending_user_sync(&self) -> Option<String> {
-        let acked = self.users.revision;
-        let mut members = self.nodes.members();
+    pub(super) fn pending_user_sync(&self, cluster: &Cluster) -> Option<String> {
+        let acked = self.revision;
+        let mut members = cluster.nodes.members();
         members.find_map(|node| {
-            let current = self.nodes.get(node)?.users()?.revision;
+            let current = cluster.nodes.get(node)?.users()?.revision;
             (current < acked).then(|| {
                 format!(
                     "n{} still has version {current} of the user list, but version {acked} was acknowledged",
@@ -124,12 +119,11 @@ impl Cluster {
     }
 
     /// Checks that every node has every acknowledged change to the users.
-    pub(crate) fn check_users(&self) -> CheckerResult {
+    pub(super) fn check_users(&self, cluster: &Cluster) -> CheckerResult {
         let find_mismatch = |node: usize| {
-            let users = self.nodes.get(node)?.users()?;
-            let expected = self.users.is_deleted.iter();
-            let mut expected =
-                expected.filter(|(user, _)| !self.users.indeterminate.contains(*user));
+            let users = cluster.nodes.get(node)?.users()?;
+            let expected = self.is_deleted.iter();
+            let mut expected = expected.filter(|(user, _)| !self.indeterminate.contains(*user));
             let (user, _) = expected.find(|(user, is_delete)| {
                 let found = users.users.get(*user);
                 found.is_none_or(|found| found.deleted != **is_delete)
@@ -140,9 +134,9 @@ impl Cluster {
                 node + 1
             ))
         };
-        let mut members = self.nodes.members();
+        let mut members = cluster.nodes.members();
         match members.find_map(find_mismatch) {
-            Some(message) => Err(Violation::new("users", self.queue.now(), message)),
+            Some(message) => Err(Violation::new("users", cluster.now(), message)),
             None => Ok(()),
         }
     }

@@ -3,20 +3,21 @@
 //! Each client alternates between polling for invalidations and scanning all keys of its shard.
 //! `checkers::caches` checks that every change is covered by an invalidation.
 
-use az::SaturatingAs;
 use bytes::Bytes;
 use meridian_core::api::cache_invalidation::{ChangePosition, InvalidationQuery};
 use meridian_core::api::request::{
     Query, Read, ReadLevel, ReadResult, Request, Response, ScanFilter,
 };
-use meridian_core::error::Error;
 use meridian_core::ids::{KeyspaceId, ShardId};
 use meridian_core::limits::SCAN_KEYS_MAX;
 use rand::rngs::SmallRng;
 
-use super::Cluster;
-use super::event::Event;
-use super::request_ids::{CACHES, split_attempt_id};
+use super::port::{Call, Port};
+use super::workload::Workload;
+use crate::cluster::client_events::{CallId, Outcome};
+use crate::cluster::request_translation::Target;
+use crate::violation::CheckerResult;
+
 use crate::checkers::CacheChecker;
 use crate::rng::{MS, RandomDraws, RngStreams, SEC};
 use crate::scenario::Scenario;
@@ -29,7 +30,7 @@ const TIMEOUT_NS: u64 = SEC;
 
 /// All caching clients of a run.
 #[derive(Debug)]
-pub(crate) struct CacheClients {
+pub(super) struct CacheClients {
     rng: SmallRng,
     clients: Vec<CacheClient>,
 }
@@ -40,35 +41,12 @@ struct CacheClient {
     shard: ShardId,
     after: Option<ChangePosition>,
     scans_next: bool,
-    sent: u64,
-    pending: Option<u64>,
+    pending: Option<CallId>,
     /// The greatest wall-clock reading on any node at the moment when the pending request was sent.
     sent_ms: u64,
     /// The keyspace to which the last request was routed.
     keyspace: KeyspaceId,
     checker: CacheChecker,
-}
-
-impl CacheClients {
-    pub(crate) fn new(scenario: &Scenario, streams: RngStreams) -> Self {
-        let zones = (0..usize::from(scenario.topology.zones)).filter(|_| scenario.has_caches);
-        let slots = zones.flat_map(|zone| (0..scenario.shards).map(move |shard| (zone, shard)));
-        let cache = |(zone, shard)| CacheClient {
-            zone,
-            shard: ShardId(shard),
-            after: None,
-            scans_next: false,
-            sent: 0,
-            pending: None,
-            sent_ms: 0,
-            keyspace: KeyspaceId::DEFAULT,
-            checker: CacheChecker::default(),
-        };
-        Self {
-            rng: streams.stream("caching", 0),
-            clients: slots.map(cache).collect(),
-        }
-    }
 }
 
 impl CacheClient {
@@ -114,54 +92,49 @@ impl CacheClient {
     }
 }
 
-impl Cluster {
-    pub(crate) fn schedule_cache_clients(&mut self) {
-        for cache in 0..self.caches.clients.len() {
-            let pause = self.caches.rng.between(SEC, 3 * SEC);
-            self.queue.after(pause, Event::WakeCache { cache });
+impl CacheClients {
+    pub(super) fn new(scenario: &Scenario) -> Self {
+        let zones = (0..usize::from(scenario.topology.zones)).filter(|_| scenario.has_caches);
+        let slots = zones.flat_map(|zone| (0..scenario.shards).map(move |shard| (zone, shard)));
+        let cache = |(zone, shard)| CacheClient {
+            zone,
+            shard: ShardId(shard),
+            after: None,
+            scans_next: false,
+
+            pending: None,
+            sent_ms: 0,
+            keyspace: KeyspaceId::DEFAULT,
+            checker: CacheChecker::default(),
+        };
+        Self {
+            rng: RngStreams::new(scenario.seed).stream("caching", 0),
+            clients: slots.map(cache).collect(),
         }
     }
 
-    pub(crate) fn wake_cache_client(&mut self, index: usize) {
-        let Some(zone) = self.caches.clients.get(index).map(|cache| cache.zone) else {
+    fn wake_cache_client(&mut self, port: &mut Port<'_>, index: usize) {
+        let Some(zone) = self.clients.get(index).map(|cache| cache.zone) else {
             return;
         };
-        if self.is_healing || self.nodes.in_zone(zone).is_empty() {
+        if port.cluster.is_healing || port.cluster.nodes.in_zone(zone).is_empty() {
             return;
         }
-        let choice = self.caches.rng.index(16);
-        let node = self.nodes.pick_in(zone, choice);
-        let latest_ms = self.latest_clock_ms();
-        let Some(cache) = self.caches.clients.get_mut(index) else {
+        let choice = self.rng.index(16);
+        let node = port.cluster.nodes.pick_in(zone, choice);
+        let latest_ms = latest_clock_ms(port);
+        let Some(cache) = self.clients.get_mut(index) else {
             return;
         };
-        cache.sent += 1;
-        let id = CACHES << 32 | u64::try_from(index).unwrap_or(0) << 24 | cache.sent;
-        cache.pending = Some(id);
+        cache.pending = Some(port.send(Call::new(index, node, cache.next_request(), TIMEOUT_NS)));
         cache.sent_ms = latest_ms;
-        let event = Event::Request {
-            node,
-            id,
-            timeout_ns: TIMEOUT_NS,
-            request: Box::new(cache.next_request()),
-        };
-        self.queue.after(MS, event);
-        self.queue.after(TIMEOUT_NS + MS, Event::Timeout { id });
     }
 
-    /// Returns the greatest current wall-clock time on any node that knows the cluster's agreed
-    /// time. Reads may hide values whose TTL ends by then.
-    fn latest_clock_ms(&self) -> u64 {
-        let synced = self.nodes.iter().filter(|node| node.clock.is_certain());
-        let times = synced.map(|node| node.clock.now(self.queue.now()).wall_ms);
-        times.max().unwrap_or(0)
-    }
-
-    /// Records where request `id` is routed, if it is from a caching client. Reads on both sides of a forced promotion
+    /// Records where request `id` is routed. Reads on both sides of a forced promotion
     /// are not ordered (protocol rule 25), so they are not compared.
-    pub(crate) fn record_cache_target(&mut self, id: u64, keyspace: KeyspaceId) {
-        let lineage = self.observer.lineage();
-        let mut clients = self.caches.clients.iter_mut();
+    fn record_cache_target(&mut self, port: &mut Port<'_>, id: CallId, keyspace: KeyspaceId) {
+        let lineage = port.cluster.observer.lineage();
+        let mut clients = self.clients.iter_mut();
         if let Some(cache) = clients.find(|cache| cache.pending == Some(id))
             && lineage.era(std::mem::replace(&mut cache.keyspace, keyspace))
                 != lineage.era(keyspace)
@@ -171,24 +144,64 @@ impl Cluster {
     }
 
     /// Handles the result of a caching client's request; `None` means a timeout.
-    pub(crate) fn on_cache_result(&mut self, id: u64, result: Option<Result<Response, Error>>) {
-        let index = (split_attempt_id(id).1 >> 24).saturating_as::<usize>();
-        let latest_ms = self.latest_clock_ms();
-        let cache = self.caches.clients.get_mut(index);
+    fn on_cache_result(
+        &mut self,
+        port: &mut Port<'_>,
+        id: CallId,
+        result: Outcome,
+    ) -> CheckerResult {
+        let index = id.client();
+        let latest_ms = latest_clock_ms(port);
+        let cache = self.clients.get_mut(index);
         let Some(cache) = cache.filter(|cache| cache.pending == Some(id)) else {
-            return;
+            return Ok(());
         };
         cache.pending = None;
         if let Some(Ok(Response::Read(read))) = result {
             match cache.on_read(read, latest_ms) {
-                Ok(invalidated) => self.stats.keys_invalidated += invalidated,
+                Ok(invalidated) => port.cluster.stats.keys_invalidated += invalidated,
                 Err(message) => {
                     let message = format!("zone {}, {:?}: {message}", cache.zone + 1, cache.shard);
-                    self.deferred_check = Err(Violation::new("caches", self.queue.now(), message));
+                    return Err(Violation::new("caches", port.now(), message));
                 }
             }
         }
-        let pause = self.caches.rng.between(PAUSE_NS.0, PAUSE_NS.1);
-        self.queue.after(pause, Event::WakeCache { cache: index });
+        let pause = self.rng.between(PAUSE_NS.0, PAUSE_NS.1);
+        port.wake_after(pause, index);
+        Ok(())
     }
+}
+
+impl Workload for CacheClients {
+    fn start(&mut self, port: &mut Port<'_>) {
+        for client in 0..self.clients.len() {
+            port.wake_after(self.rng.between(SEC, 3 * SEC), client);
+        }
+    }
+
+    fn on_timer(&mut self, port: &mut Port<'_>, client: usize) -> CheckerResult {
+        self.wake_cache_client(port, client);
+        Ok(())
+    }
+
+    fn on_arrival(&mut self, port: &mut Port<'_>, id: CallId, target: &Target) -> bool {
+        self.record_cache_target(port, id, target.keyspace);
+        true
+    }
+
+    fn on_outcome(&mut self, port: &mut Port<'_>, id: CallId, outcome: Outcome) -> CheckerResult {
+        self.on_cache_result(port, id, outcome)
+    }
+}
+
+/// Returns the greatest current wall-clock time on any node that knows the cluster's agreed
+/// time. Reads may hide values whose TTL ends by then.
+fn latest_clock_ms(port: &Port<'_>) -> u64 {
+    let synced = port
+        .cluster
+        .nodes
+        .iter()
+        .filter(|node| node.clock.is_certain());
+    let times = synced.map(|node| node.clock.now(port.now()).wall_ms);
+    times.max().unwrap_or(0)
 }

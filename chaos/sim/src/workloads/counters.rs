@@ -11,7 +11,6 @@
 //! A response is rarely lost just before an alter or a split finishes. The clients of collections
 //! therefore resend their last write after each switchover, and `checkers::results` checks its result.
 
-use az::SaturatingAs;
 use bytes::Bytes;
 use meridian_causal::{Content, OpId};
 use meridian_core::api::request::{KeyspaceChange, Request, Response, Write};
@@ -25,15 +24,18 @@ use meridian_core::store::keys::{ShardMetaKey, ShardPrefix};
 use rand::Rng;
 use rand::rngs::SmallRng;
 
-use super::Cluster;
-use super::event::Event;
-use super::keyspace::KEYSPACE_NAME;
-use super::request_ids::COUNTERS;
+use super::port::{Call, Port};
+use super::workload::Workload;
 use crate::checkers::CounterUpdate;
 use crate::client::should_retry;
+use crate::cluster::Cluster;
+use crate::cluster::client_events::{CallId, Outcome};
+use crate::cluster::keyspace::KEYSPACE_NAME;
 use crate::key_prefixes::{RATE_LIMIT_KEY, TTL_COUNTER_PREFIX};
 use crate::map_workload::{self, MapWrite};
 use crate::rng::{MS, RandomDraws, RngStreams, SEC};
+use crate::scenario::Scenario;
+use crate::violation::CheckerResult;
 
 /// Number of counter clients in each zone.
 const CLIENTS_PER_ZONE: usize = 2;
@@ -59,7 +61,7 @@ const RETRY_LIMIT_NS: u64 = 8 * SEC;
 #[derive(Debug)]
 struct CounterClient {
     zone: usize,
-    sent: u64,
+
     pending: Option<PendingCounterWrite>,
     limiter: Option<RateLimiterStep>,
     writes_maps: bool,
@@ -82,7 +84,7 @@ enum RateLimiterStep {
 struct PendingCounterWrite {
     request: Request,
     op_id: OpId,
-    request_id: u64,
+    request_id: Option<CallId>,
     deadline_ns: u64,
     /// Whether an earlier attempt may have taken effect, regardless of the response to the last
     /// one.
@@ -91,110 +93,16 @@ struct PendingCounterWrite {
 
 /// All counter, rate-limiter and map clients of a run.
 #[derive(Debug)]
-pub(crate) struct CounterClients {
+pub(super) struct CounterClients {
     rng: SmallRng,
     clients: Vec<CounterClient>,
     /// The conflict policy (keep siblings, or last-writer-wins) that was last requested for the
-    /// keyspace. `used_lww` records whether last-writer-wins was ever requested.
+    /// keyspace.
     conflicts: ConflictPolicy,
-    used_lww: bool,
+
     /// How long the keyspace retains values that lose a conflict under last-writer-wins: longer
     /// than the run, a few seconds, or only briefly. The value is fixed for the run.
     keep_ms: u64,
-}
-
-impl CounterClients {
-    pub(crate) fn new(zones: usize, streams: RngStreams, needs_maps: bool) -> Self {
-        let client = |zone, step| CounterClient {
-            zone,
-            sent: 0,
-            pending: None,
-            limiter: step,
-            writes_maps: false,
-            writes_members: false,
-            last_acked: None,
-        };
-        let has_limiters = streams.stream("limiting", 0).chance(LIMITER_SHARE);
-        let limiters = (0..zones).filter(|_| has_limiters);
-        let counters =
-            (0..zones * CLIENTS_PER_ZONE).map(|index| client(index / CLIENTS_PER_ZONE, None));
-        let limiters = limiters.map(|zone| client(zone, Some(RateLimiterStep::Increment)));
-        let has_maps = needs_maps || streams.stream("mapping", 0).chance(MAPS_SHARE);
-        let map_writers = (0..zones).filter(|_| has_maps).map(|zone| CounterClient {
-            writes_maps: true,
-            ..client(zone, None)
-        });
-        let member_writers = (0..zones * CLIENTS_PER_ZONE)
-            .filter(|_| needs_maps)
-            .map(|index| CounterClient {
-                writes_maps: true,
-                writes_members: true,
-                ..client(index / CLIENTS_PER_ZONE, None)
-            });
-        let mut rng = streams.stream("counting", 0);
-        let keep_ms = rng.pick(&[3_600_000, 5_000, 500]).copied().unwrap_or(500);
-        Self {
-            rng,
-            keep_ms,
-            clients: counters
-                .chain(limiters)
-                .chain(map_writers)
-                .chain(member_writers)
-                .collect(),
-            conflicts: ConflictPolicy::Siblings,
-            used_lww: false,
-        }
-    }
-
-    /// Returns whether the last-writer-wins policy was requested at any time in the run.
-    pub(crate) const fn has_used_lww(&self) -> bool {
-        self.used_lww
-    }
-
-    /// Returns whether any client has an operation in progress or still has to set the TTL of the
-    /// rate limiter's counter.
-    pub(crate) fn is_busy(&self) -> bool {
-        let is_busy = |entry: &CounterClient| entry.pending.is_some() || entry.must_set_ttl();
-        self.clients.iter().any(is_busy)
-    }
-
-    /// Returns the key, content and TTL of a rate-limiter client's next write.
-    fn limiter_write(&mut self, step: RateLimiterStep) -> (Bytes, Content, Option<u64>) {
-        let key = Bytes::from_static(RATE_LIMIT_KEY);
-        match step {
-            RateLimiterStep::Increment => (key, Content::Add(1), None),
-            RateLimiterStep::SetTtl => {
-                let (min_ms, max_ms) = WINDOW_MS;
-                (
-                    key,
-                    Content::SetExpiry,
-                    Some(self.rng.between(min_ms, max_ms)),
-                )
-            }
-        }
-    }
-
-    /// Returns the key, content and TTL of a random write for a counter client.
-    fn random_write(&mut self) -> (Bytes, Content, Option<u64>) {
-        let is_expiring = self.rng.chance(0.3);
-        let number = self.rng.index(KEYS);
-        let key = if is_expiring {
-            format!("{}{number}", String::from_utf8_lossy(TTL_COUNTER_PREFIX))
-        } else {
-            format!("n/{number}")
-        };
-        let ttl_ms = self.rng.between(1_500, 6_000);
-        let ttl_ms = Some(ttl_ms).filter(|_| is_expiring && self.rng.chance(0.5));
-        let content = match self.rng.between(0, 100) {
-            0..4 => Content::Tombstone,
-            4..7 => Content::Value(Bytes::from_static(b"0")),
-            7..14 if is_expiring => Content::SetExpiry,
-            14..24 => Content::Add(-2),
-            24..28 if is_expiring => Content::AddAndExpire(1),
-            _ => Content::Add(1),
-        };
-        (key.into(), content, ttl_ms)
-    }
 }
 
 impl CounterClient {
@@ -243,69 +151,136 @@ fn to_checker_op(write: &Write) -> CounterUpdate {
     }
 }
 
-impl Cluster {
-    /// Schedules the first operation of each counter client. Scripted fault-injection experiments
-    /// define their own workload, so they have no counter clients.
-    pub(crate) fn schedule_counter_clients(&mut self) {
-        if self.scenario.is_experiment() {
-            return;
+impl CounterClients {
+    pub(super) fn new(scenario: &Scenario) -> Self {
+        let (zones, streams) = (
+            usize::from(scenario.topology.zones),
+            RngStreams::new(scenario.seed),
+        );
+        let needs_maps = scenario.injected_bugs.tiny_collections.is_on();
+        let client = |zone, step| CounterClient {
+            zone,
+
+            pending: None,
+            limiter: step,
+            writes_maps: false,
+            writes_members: false,
+            last_acked: None,
+        };
+        let has_limiters = streams.stream("limiting", 0).chance(LIMITER_SHARE);
+        let limiters = (0..zones).filter(|_| has_limiters);
+        let counters =
+            (0..zones * CLIENTS_PER_ZONE).map(|index| client(index / CLIENTS_PER_ZONE, None));
+        let limiters = limiters.map(|zone| client(zone, Some(RateLimiterStep::Increment)));
+        let has_maps = needs_maps || streams.stream("mapping", 0).chance(MAPS_SHARE);
+        let map_writers = (0..zones).filter(|_| has_maps).map(|zone| CounterClient {
+            writes_maps: true,
+            ..client(zone, None)
+        });
+        let member_writers = (0..zones * CLIENTS_PER_ZONE)
+            .filter(|_| needs_maps)
+            .map(|index| CounterClient {
+                writes_maps: true,
+                writes_members: true,
+                ..client(index / CLIENTS_PER_ZONE, None)
+            });
+        let mut rng = streams.stream("counting", 0);
+        let keep_ms = rng.pick(&[3_600_000, 5_000, 500]).copied().unwrap_or(500);
+        Self {
+            rng,
+            keep_ms,
+            clients: counters
+                .chain(limiters)
+                .chain(map_writers)
+                .chain(member_writers)
+                .collect(),
+            conflicts: ConflictPolicy::Siblings,
         }
-        if self.counters.rng.chance(0.3) {
-            let client = self.counters.clients.len();
-            let first = self.counters.rng.between(4 * SEC, 12 * SEC);
-            self.queue.after(first, Event::WakeCounter { client });
+    }
+
+    /// Returns the key, content and TTL of a rate-limiter client's next write.
+    fn limiter_write(&mut self, step: RateLimiterStep) -> (Bytes, Content, Option<u64>) {
+        let key = Bytes::from_static(RATE_LIMIT_KEY);
+        match step {
+            RateLimiterStep::Increment => (key, Content::Add(1), None),
+            RateLimiterStep::SetTtl => {
+                let (min_ms, max_ms) = WINDOW_MS;
+                (
+                    key,
+                    Content::SetExpiry,
+                    Some(self.rng.between(min_ms, max_ms)),
+                )
+            }
         }
-        for client in 0..self.counters.clients.len() {
-            let pause = self.counters.rng.between(SEC, 3 * SEC);
-            self.queue.after(pause, Event::WakeCounter { client });
-        }
+    }
+
+    /// Returns the key, content and TTL of a random write for a counter client.
+    fn random_write(&mut self) -> (Bytes, Content, Option<u64>) {
+        let is_expiring = self.rng.chance(0.3);
+        let number = self.rng.index(KEYS);
+        let key = if is_expiring {
+            format!("{}{number}", String::from_utf8_lossy(TTL_COUNTER_PREFIX))
+        } else {
+            format!("n/{number}")
+        };
+        let ttl_ms = self.rng.between(1_500, 6_000);
+        let ttl_ms = Some(ttl_ms).filter(|_| is_expiring && self.rng.chance(0.5));
+        let content = match self.rng.between(0, 100) {
+            0..4 => Content::Tombstone,
+            4..7 => Content::Value(Bytes::from_static(b"0")),
+            7..14 if is_expiring => Content::SetExpiry,
+            14..24 => Content::Add(-2),
+            24..28 if is_expiring => Content::AddAndExpire(1),
+            _ => Content::Add(1),
+        };
+        (key.into(), content, ttl_ms)
     }
 
     /// Starts the next operation of client `index`, or retries its current one. An index past the
     /// last client instead switches the keyspace between keeping siblings and last-writer-wins.
-    pub(crate) fn wake_counter_client(&mut self, index: usize) {
-        let now = self.queue.now();
-        self.move_stranded_client(index);
-        let client = self.counters.clients.get(index);
+    fn wake_counter_client(&mut self, port: &mut Port<'_>, index: usize) {
+        let now = port.now();
+        self.move_stranded_client(port, index);
+        let client = self.clients.get(index);
         let Some((zone, is_retry)) = client.map(|entry| (entry.zone, entry.pending.is_some()))
         else {
-            self.toggle_conflict_policy();
+            self.toggle_conflict_policy(port);
             return;
         };
         let mut is_resent = false;
         if !is_retry {
-            if self.is_healing && !client.is_some_and(CounterClient::must_set_ttl) {
+            if port.cluster.is_healing && !client.is_some_and(CounterClient::must_set_ttl) {
                 return;
             }
-            let resent = self.take_write_before_switchover(index);
+            let resent = self.take_write_before_switchover(port, index);
             is_resent = resent.is_some();
-            let write = resent.unwrap_or_else(|| self.begin_counter_write(index, zone));
-            if let Some(client) = self.counters.clients.get_mut(index) {
+            let write = resent.unwrap_or_else(|| self.begin_counter_write(port, index, zone));
+            if let Some(client) = self.clients.get_mut(index) {
                 client.pending = Some(PendingCounterWrite {
                     op_id: write.op_id,
                     request: Request::from(write),
-                    request_id: 0,
+                    request_id: None,
                     deadline_ns: now + RETRY_LIMIT_NS,
                     may_have_effect: false,
                 });
             }
         }
-        self.send_counter_write(index, zone, is_retry || is_resent);
+        self.send_counter_write(port, index, zone, is_retry || is_resent);
     }
 
     /// Returns the last acknowledged write of a client, if an alter or a split has replaced the
     /// keyspace since then.
-    fn take_write_before_switchover(&mut self, index: usize) -> Option<Write> {
-        let lineage = self.observer.lineage();
+    fn take_write_before_switchover(&mut self, port: &mut Port<'_>, index: usize) -> Option<Write> {
+        let lineage = port.cluster.observer.lineage();
         let serving = lineage.serving();
-        let last_acked = &mut self.counters.clients.get_mut(index)?.last_acked;
+        let last_acked = &mut self.clients.get_mut(index)?.last_acked;
         let (write, keyspace) = last_acked.take_if(|(_, keyspace)| *keyspace != serving)?;
         (lineage.era(serving) == lineage.era(keyspace)).then_some(write)
     }
 
     /// Generates the next write of a client and registers it with the checkers.
-    fn begin_counter_write(&mut self, index: usize, zone: usize) -> Write {
-        let client = self.counters.clients.get(index);
+    fn begin_counter_write(&mut self, port: &mut Port<'_>, index: usize, zone: usize) -> Write {
+        let client = self.clients.get(index);
         let (step, writes_maps) =
             client.map_or((None, false), |entry| (entry.limiter, entry.writes_maps));
         let writes_members = client.is_some_and(|entry| entry.writes_members);
@@ -316,18 +291,17 @@ impl Cluster {
             ttl_ms,
         };
         let planned = match step {
-            Some(step) => blind(self.counters.limiter_write(step)),
-            None if writes_members => crate::member_workload::draw_write(&mut self.counters.rng),
+            Some(step) => blind(self.limiter_write(step)),
+            None if writes_members => crate::member_workload::draw_write(&mut self.rng),
             None if writes_maps => map_workload::draw_write(
-                &mut self.counters.rng,
-                self.scenario.injected_bugs.tiny_collections.is_on(),
+                &mut self.rng,
+                port.cluster.scenario.injected_bugs.tiny_collections.is_on(),
             ),
-            None => blind(self.counters.random_write()),
+            None => blind(self.random_write()),
         };
-        let machine = self.nodes.get(self.nodes.first_in(zone));
         let op_id = OpId {
-            stamp_ms: machine.map_or(0, |machine| machine.clock.stamp_ms(self.queue.now())),
-            id: self.counters.rng.random(),
+            stamp_ms: port.stamp_ms(zone),
+            id: self.rng.random(),
         };
         let write = Write {
             keyspace: KeyspaceId::DEFAULT,
@@ -338,9 +312,10 @@ impl Cluster {
             expires_at_ms: planned.ttl_ms,
         };
         if writes_maps {
-            self.observer.record_map_update(&write);
+            port.cluster.observer.record_map_update(&write);
         } else {
-            self.observer
+            port.cluster
+                .observer
                 .record_counter_update(op_id, to_checker_op(&write));
         }
         write
@@ -348,14 +323,14 @@ impl Cluster {
 
     /// Moves an idle client to another zone if its own zone has no nodes left or no longer stores
     /// the keyspace.
-    fn move_stranded_client(&mut self, index: usize) {
-        let zones = self.keyspace().zones();
+    fn move_stranded_client(&mut self, port: &mut Port<'_>, index: usize) {
+        let zones = port.cluster.keyspace().zones();
         let mut serving = zones
             .into_iter()
-            .filter(|zone| !self.nodes.in_zone(*zone).is_empty());
+            .filter(|zone| !port.cluster.nodes.in_zone(*zone).is_empty());
         let Some(first) = serving.next() else { return };
         let serving: Vec<usize> = serving.collect();
-        let client = self.counters.clients.get_mut(index);
+        let client = self.clients.get_mut(index);
         let Some(client) = client.filter(|entry| entry.pending.is_none()) else {
             return;
         };
@@ -366,97 +341,82 @@ impl Cluster {
 
     /// Sends an operator request that switches the keyspace between keeping siblings and
     /// last-writer-wins.
-    fn toggle_conflict_policy(&mut self) {
-        if self.is_healing {
+    fn toggle_conflict_policy(&mut self, port: &mut Port<'_>) {
+        if port.cluster.is_healing {
             return;
         }
-        let counters = &mut self.counters;
-        counters.conflicts = match counters.conflicts {
+
+        self.conflicts = match self.conflicts {
             ConflictPolicy::Siblings => ConflictPolicy::Newest {
-                keep_ms: counters.keep_ms,
+                keep_ms: self.keep_ms,
             },
             ConflictPolicy::Newest { .. } => ConflictPolicy::Siblings,
         };
-        counters.used_lww = true;
-        let clock_spread_ms = 2 * self.scenario.faults.skew_ms_max;
-        self.observer
-            .record_conflict_policy(self.queue.now(), counters.conflicts, clock_spread_ms);
+
+        let clock_spread_ms = 2 * port.cluster.scenario.faults.skew_ms_max;
+        port.cluster
+            .observer
+            .record_conflict_policy(port.now(), self.conflicts, clock_spread_ms);
         let settings = KeyspaceSettings {
-            conflicts: Some(counters.conflicts),
+            conflicts: Some(self.conflicts),
             ..KeyspaceSettings::default()
         };
-        let node = counters.rng.index(self.nodes.len());
-        let event = Event::Request {
+        let node = self.rng.index(port.cluster.nodes.len());
+        let client = self.clients.len();
+        port.send(Call::new(
+            client,
             node,
-            id: COUNTERS << 32 | 0xffff_ffff,
-            timeout_ns: TIMEOUT_NS,
-            request: Box::new(KeyspaceChange::of_settings(KEYSPACE_NAME, settings).into()),
-        };
-        self.queue.after(MS, event);
-        let client = self.counters.clients.len();
-        let pause = self.counters.rng.between(3 * SEC, 12 * SEC);
-        self.queue.after(pause, Event::WakeCounter { client });
+            KeyspaceChange::of_settings(KEYSPACE_NAME, settings),
+            TIMEOUT_NS,
+        ));
+        let pause = self.rng.between(3 * SEC, 12 * SEC);
+        port.wake_after(pause, client);
     }
 
-    fn send_counter_write(&mut self, index: usize, zone: usize, is_retry: bool) {
-        let choice = self.counters.rng.index(16);
-        let node = self.nodes.pick_in(zone, choice);
-        let Some(client) = self.counters.clients.get_mut(index) else {
+    fn send_counter_write(
+        &mut self,
+        port: &mut Port<'_>,
+        index: usize,
+        zone: usize,
+        is_retry: bool,
+    ) {
+        let choice = self.rng.index(16);
+        let node = port.cluster.nodes.pick_in(zone, choice);
+        let Some(client) = self.clients.get_mut(index) else {
             return;
         };
-        client.sent += 1;
+
         let Some(pending) = &mut client.pending else {
             return;
         };
         if is_retry {
-            self.observer.record_update_retry(pending.op_id);
+            port.cluster.observer.record_update_retry(pending.op_id);
         }
-        let lower = u64::try_from(index).unwrap_or(0) << 24 | (client.sent & 0xff_ffff);
-        pending.request_id = COUNTERS << 32 | lower;
-        let id = pending.request_id;
-        let event = Event::Request {
-            node,
-            id,
-            timeout_ns: TIMEOUT_NS,
-            request: Box::new(pending.request.clone()),
-        };
-        self.queue.after(MS, event);
-        self.queue.after(TIMEOUT_NS + MS, Event::Timeout { id });
-    }
-
-    /// Returns whether the shard of `write` has stopped retaining op ids as old as the write's.
-    fn is_op_id_expired(&self, write: &Write) -> bool {
-        let prefix = ShardPrefix {
-            keyspace: self.observer.lineage().serving(),
-            shard: shard_of(&write.key, self.keyspace().shards()),
-        };
-        self.nodes.iter().any(|node| {
-            let meta = ShardMetaKey::load_latest(&**node.disk.engine(), prefix);
-            matches!(meta, Ok(Some(meta)) if write.op_id.stamp_ms < meta.op_floor_ms)
-        })
+        pending.request_id =
+            Some(port.send(Call::new(index, node, pending.request.clone(), TIMEOUT_NS)));
     }
 
     /// Handles the result of a counter client's request; `None` means a timeout.
-    pub(crate) fn on_counter_result(&mut self, id: u64, result: Option<Result<Response, Error>>) {
-        let now = self.queue.now();
-        let index = (id >> 24 & 0xff).saturating_as::<usize>();
+    fn on_counter_result(&mut self, port: &mut Port<'_>, id: CallId, result: Outcome) {
+        let now = port.now();
+        let index = id.client();
         if matches!(&result, Some(Ok(Response::Written(receipt))) if receipt.repeated)
-            && let Some(client) = self.counters.clients.get(index)
+            && let Some(client) = self.clients.get(index)
             && let Some(write) = client
                 .pending
                 .as_ref()
                 .and_then(|entry| entry.request.as_write())
-            && self.is_op_id_expired(write)
+            && is_op_id_expired(port.cluster, write)
         {
-            self.observer.record_op_id_expiry(write.op_id);
+            port.cluster.observer.record_op_id_expiry(write.op_id);
         }
 
-        let client = self.counters.clients.get_mut(index);
+        let client = self.clients.get_mut(index);
         let Some(client) = client else { return };
         let Some(pending) = client
             .pending
             .as_mut()
-            .filter(|entry| entry.request_id == id)
+            .filter(|entry| entry.request_id == Some(id))
         else {
             return;
         };
@@ -467,7 +427,8 @@ impl Cluster {
             Some(Err(error)) => should_retry(error) || error.effect() == EffectStatus::Unknown,
             None => true,
         };
-        let in_lost_zone = self
+        let in_lost_zone = port
+            .cluster
             .scenario
             .retirement
             .is_some_and(|entry| entry.zone == client.zone);
@@ -475,8 +436,8 @@ impl Cluster {
             && let Some(write) = pending.request.as_write()
             && !in_lost_zone
         {
-            self.observer.record_update_ack(now, write, receipt);
-            let serving = self.observer.lineage().serving();
+            port.cluster.observer.record_update_ack(now, write, receipt);
+            let serving = port.cluster.observer.lineage().serving();
             let last_acked = client.last_acked.as_ref();
             let awaits_resend = last_acked.is_some_and(|(_, keyspace)| *keyspace != serving);
             if client.writes_members && !awaits_resend {
@@ -488,8 +449,51 @@ impl Cluster {
             client.pending = None;
             client.advance_limiter(&done, result.as_ref());
         }
-        let pause = self.counters.rng.between(50 * MS, PAUSE_NS_MAX);
-        self.queue
-            .after(pause, Event::WakeCounter { client: index });
+        let pause = self.rng.between(50 * MS, PAUSE_NS_MAX);
+        port.wake_after(pause, index);
     }
+}
+
+impl Workload for CounterClients {
+    fn start(&mut self, port: &mut Port<'_>) {
+        if port.cluster.scenario.is_experiment() {
+            return;
+        }
+        if self.rng.chance(0.3) {
+            port.wake_after(self.rng.between(4 * SEC, 12 * SEC), self.clients.len());
+        }
+        for client in 0..self.clients.len() {
+            port.wake_after(self.rng.between(SEC, 3 * SEC), client);
+        }
+    }
+
+    fn on_timer(&mut self, port: &mut Port<'_>, client: usize) -> CheckerResult {
+        self.wake_counter_client(port, client);
+        Ok(())
+    }
+
+    fn on_outcome(&mut self, port: &mut Port<'_>, id: CallId, outcome: Outcome) -> CheckerResult {
+        self.on_counter_result(port, id, outcome);
+        Ok(())
+    }
+
+    fn obstacle(&mut self, _: &mut Port<'_>) -> Option<String> {
+        let is_busy = |client: &CounterClient| client.pending.is_some() || client.must_set_ttl();
+        self.clients
+            .iter()
+            .any(is_busy)
+            .then(|| "a counter workload client awaits a response".to_owned())
+    }
+}
+
+/// Returns whether the shard of `write` has stopped retaining op ids as old as the write's.
+fn is_op_id_expired(cluster: &Cluster, write: &Write) -> bool {
+    let prefix = ShardPrefix {
+        keyspace: cluster.observer.lineage().serving(),
+        shard: shard_of(&write.key, cluster.keyspace().shards()),
+    };
+    cluster.nodes.iter().any(|node| {
+        let meta = ShardMetaKey::load_latest(&**node.disk.engine(), prefix);
+        matches!(meta, Ok(Some(meta)) if write.op_id.stamp_ms < meta.op_floor_ms)
+    })
 }
