@@ -5,7 +5,7 @@
 //! whether they succeed. Each action is drawn from its own random stream, so that the actions of a
 //! seed stay the same when other parts of the simulator change.
 //!
-//! `world::operators` sends the requests.
+//! `workloads::operator` sends the requests.
 
 use meridian_causal::ZoneId;
 use meridian_core::catalog::{AckRequirement, Mode, OnZoneLoss, Policy, PolicyChange};
@@ -30,18 +30,14 @@ pub enum OperatorAction {
     Cancel,
     /// Adds, drains, moves or removes a node.
     ChangeMembers,
-    /// Replaces the next node's disk with an empty one, if the cluster reports that all replicas
-    /// are complete.
-    ReplaceDisk,
-    /// Permanently removes from the cluster the zone that the scenario has made fail.
-    Retire,
+
     /// Sends the operator request at this index of the scenario's script (its fixed schedule of
     /// faults).
     Scripted(usize),
 }
 
 /// The earliest time of an operator action. The cluster needs to bootstrap first.
-const FIRST_ACTION_NS: u64 = 4 * SEC;
+pub const FIRST_ACTION_NS: u64 = 4 * SEC;
 
 /// Returns the operator actions of a run, each with its time.
 pub fn plan_actions(scenario: &Scenario, streams: RngStreams) -> Vec<(u64, OperatorAction)> {
@@ -62,10 +58,7 @@ pub fn plan_actions(scenario: &Scenario, streams: RngStreams) -> Vec<(u64, Opera
     actions.extend(plan_promotions(scenario, streams));
     actions.extend(plan_splits(scenario, streams));
     actions.extend(plan_member_changes(scenario, streams));
-    let replacement = scenario
-        .disk_poll_ns
-        .map(|_| (FIRST_ACTION_NS, OperatorAction::ReplaceDisk));
-    actions.extend(replacement);
+
     actions
 }
 

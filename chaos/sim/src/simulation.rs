@@ -126,7 +126,7 @@ impl<W: WorkloadList> Simulation<W> {
     ) -> CheckerResult {
         let translated = translate(&self.cluster, node, id, request);
         let Some((request, target)) =
-            translated.filter(|_| !self.cluster.is_dropping_requests(node))
+            translated.filter(|_| !self.cluster.client_requests.is_blocked(node, self.now()))
         else {
             return Ok(());
         };

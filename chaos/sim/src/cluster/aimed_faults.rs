@@ -11,15 +11,16 @@ use meridian_core::ids::KeyspaceId;
 use meridian_core::marks::{Mark, MarkSet};
 use rand::rngs::SmallRng;
 
-use super::Cluster;
-use super::client_events::{ClientEvent, Signal};
+use super::client_events::{CallId, ClientEvent, Owner, Signal};
 use super::event::Event;
-use super::request_ids::AIMED_READS;
+use crate::client::WorkloadKeys;
+use crate::event_queue::EventQueue;
 use crate::nemesis::aim::{Aim, Frequency};
-use crate::nemesis::{FaultAction, FaultKind};
+use crate::nemesis::{FaultAction, FaultKind, Nemesis};
 use crate::operator_plan::OperatorAction;
 use crate::rng::{MS, RandomDraws, RngStreams, SEC};
-use crate::scenario::Scenario;
+use crate::scenario::{FaultProfile, Scenario};
+use crate::trace::TraceWriter;
 
 /// The fractions of the strikes at rare and at other marks that also start an administrative operation.
 const OPERATION_SHARES: (f64, f64) = (0.55, 0.35);
@@ -53,9 +54,18 @@ pub(crate) struct AimedFaults {
     /// The sender of the last message that each node has received from its own zone.
     pub(crate) last_senders: BTreeMap<usize, usize>,
     /// The number of aimed reads so far.
-    reads: u64,
+    reads: u32,
     /// The node of the strike that has ended the faults.
     pub(crate) last_victim: Option<usize>,
+}
+
+/// The parts of the cluster that a strike uses.
+pub(super) struct Stage<'a> {
+    pub(super) scenario: &'a mut Scenario,
+    pub(super) queue: &'a mut EventQueue<Event>,
+    pub(super) nemesis: &'a Nemesis,
+    pub(super) keys: &'a WorkloadKeys,
+    pub(super) trace: &'a mut TraceWriter,
 }
 
 impl AimedFaults {
@@ -68,26 +78,28 @@ impl AimedFaults {
             last_victim: None,
         }
     }
-}
 
-impl Cluster {
     /// Returns the faults that strike `node` at one of the marks that it has just reached, and may start an
     /// administrative operation.
-    pub(crate) fn strike_at_marks(&mut self, node: usize) -> Vec<(FaultKind, FaultAction)> {
-        let (now, reached) = (self.queue.now(), MarkSet::take_recent());
-        if !self.scenario.faults.is_aimed || !self.has_new_faults() {
-            return Vec::new();
-        }
+    pub(super) fn strike_at_marks(
+        &mut self,
+        stage: &mut Stage<'_>,
+        node: usize,
+        reached: MarkSet,
+    ) -> Vec<(FaultKind, FaultAction)> {
+        let now = stage.queue.now();
         if reached
             .marks()
             .any(|mark| Frequency::of(mark) != Frequency::Constant)
         {
-            self.aim_read(node);
+            self.aim_read(stage, node);
         }
-        let Some(mark) = self.aimed.aim.strike(now, reached) else {
+        let Some(mark) = self.aim.strike(now, reached) else {
             return Vec::new();
         };
-        self.note(format_args!("strike n{} at {mark:?}", node + 1));
+        stage
+            .trace
+            .record(now, format_args!("strike n{} at {mark:?}", node + 1));
 
         let is_rare = Frequency::of(mark) == Frequency::Rare;
         let share = if is_rare {
@@ -95,30 +107,32 @@ impl Cluster {
         } else {
             OPERATION_SHARES.1
         };
-        let has_operation = self.aimed.rng.chance(share) && self.start_second_operation();
-        if has_operation && self.aimed.rng.chance(ABSENCE_SHARE) {
-            self.consider_early_end(node, mark);
-            return self.draw_absence(node);
+        let has_operation = self.rng.chance(share) && self.start_second_operation(stage);
+        if has_operation && self.rng.chance(ABSENCE_SHARE) {
+            self.consider_early_end(stage, node, mark);
+            return self.draw_absence(stage, node);
         }
 
-        let peer = self.aimed.last_senders.get(&node).copied();
-        let victim = peer
-            .filter(|_| self.aimed.rng.chance(PEER_SHARE))
-            .unwrap_or(node);
-        self.consider_early_end(victim, mark);
+        let peer = self.last_senders.get(&node).copied();
+        let victim = peer.filter(|_| self.rng.chance(PEER_SHARE)).unwrap_or(node);
+        self.consider_early_end(stage, victim, mark);
 
-        let rng = &mut self.aimed.rng;
+        let rng = &mut self.rng;
         let first = (is_rare && rng.chance(RARE_WIPE_SHARE)).then_some(FaultKind::Wipe);
         let count = 1 + usize::from(rng.chance(DOUBLE_FAULT_SHARE));
         let kinds = [first, None].into_iter().take(count);
         kinds
-            .filter_map(|kind| self.nemesis.fault_at(victim, kind, rng))
+            .filter_map(|kind| stage.nemesis.fault_at(victim, kind, rng))
             .collect()
     }
 
     /// Returns the faults by which `node` misses a whole operation, and then slowly continues what it was doing before.
-    fn draw_absence(&mut self, node: usize) -> Vec<(FaultKind, FaultAction)> {
-        let (faults, rng) = (&self.scenario.faults, &mut self.aimed.rng);
+    fn draw_absence(
+        &mut self,
+        stage: &mut Stage<'_>,
+        node: usize,
+    ) -> Vec<(FaultKind, FaultAction)> {
+        let (faults, rng) = (&stage.scenario.faults, &mut self.rng);
         let for_ns = rng.between(3, 12) * SEC;
         if faults.weight(FaultKind::StallDisk) == 0 || rng.chance(0.3) {
             let nodes = vec![(node, for_ns)];
@@ -140,8 +154,8 @@ impl Cluster {
     }
 
     /// Sends `node` a read of its own replica, which meets the next step of the protocol (`cluster::reads`).
-    fn aim_read(&mut self, node: usize) {
-        let Some(key) = self.keys.pick_hot(&mut self.aimed.rng) else {
+    fn aim_read(&mut self, stage: &mut Stage<'_>, node: usize) {
+        let Some(key) = stage.keys.pick_hot(&mut self.rng) else {
             return;
         };
         let read = Read {
@@ -151,40 +165,38 @@ impl Cluster {
             session: None,
         };
 
-        self.aimed.reads += 1;
-        let event = Event::Request {
+        self.reads += 1;
+        let event = ClientEvent::Request {
             node,
-            id: AIMED_READS << 32 | self.aimed.reads,
+            id: CallId::new(Owner::NOBODY, 0, self.reads),
             timeout_ns: SEC,
             request: Box::new(Request::Shard(ShardRequest::Read(read))),
         };
-        self.queue.after(0, event);
+        stage.queue.after(0, Event::Client(event));
     }
 
     /// May slow down the disk of a node that is about to restart, so that messages overtake its recovery.
-    pub(crate) fn draw_cold_start(&mut self, node: usize) {
-        let is_possible =
-            self.scenario.faults.is_aimed && self.scenario.faults.weight(FaultKind::SlowDisk) > 0;
-        let rng = &mut self.aimed.rng;
-        if is_possible && rng.chance(COLD_START_SHARE) {
+    pub(crate) fn draw_cold_start(
+        &mut self,
+        faults: &FaultProfile,
+        node: usize,
+    ) -> Option<FaultAction> {
+        let is_possible = faults.is_aimed && faults.weight(FaultKind::SlowDisk) > 0;
+        let rng = &mut self.rng;
+        (is_possible && rng.chance(COLD_START_SHARE)).then(|| {
             let (factor, for_ns) = (rng.between(20, 100), rng.between(500, 3_000) * MS);
-            self.apply_fault(FaultAction::SlowDisk {
+            FaultAction::SlowDisk {
                 node,
                 factor,
                 for_ns,
-            });
-        }
-    }
-
-    /// Returns whether the nemesis may still start faults.
-    pub(crate) const fn has_new_faults(&self) -> bool {
-        !self.is_healing && self.aimed.last_victim.is_none()
+            }
+        })
     }
 
     /// Starts one of the kinds of operation that the scenario has, since its checkers expect no others. Returns
     /// whether it has any.
-    fn start_second_operation(&mut self) -> bool {
-        let scenario = &self.scenario;
+    fn start_second_operation(&mut self, stage: &mut Stage<'_>) -> bool {
+        let scenario = &stage.scenario;
         let actions = [
             (scenario.alters > 0, OperatorAction::Alter(0)),
             (scenario.splits > 0, OperatorAction::Split(2)),
@@ -203,28 +215,32 @@ impl Cluster {
             .filter(|(is_possible, _)| *is_possible)
             .collect();
 
-        if let Some(&(_, action)) = self.aimed.rng.pick(&possible) {
-            self.queue.after(0, Event::Operate { action, attempt: 0 });
+        if let Some(&(_, action)) = self.rng.pick(&possible) {
+            stage.queue.after(
+                0,
+                Event::Client(ClientEvent::Signal(Signal::Operate(action))),
+            );
         }
         !possible.is_empty()
     }
 
-    fn consider_early_end(&mut self, node: usize, mark: Mark) {
+    fn consider_early_end(&mut self, stage: &mut Stage<'_>, node: usize, mark: Mark) {
         let (rare, frequent) = LAST_STRIKE_SHARES;
-        let (now, rng) = (self.queue.now(), &mut self.aimed.rng);
+        let (now, rng) = (stage.queue.now(), &mut self.rng);
         let is_last = rng.chance(if Frequency::of(mark) == Frequency::Constant {
             frequent
         } else {
             rare
         });
-        if !self.scenario.may_end_early || !is_last || now < 6 * SEC {
+        if !stage.scenario.may_end_early || !is_last || now < 6 * SEC {
             return;
         }
 
         let end_ns = now + rng.between(END_DELAY_MS.start, END_DELAY_MS.end) * MS;
-        self.scenario.duration_ns = self.scenario.duration_ns.min(end_ns);
-        self.aimed.last_victim = Some(node);
-        self.queue
+        stage.scenario.duration_ns = stage.scenario.duration_ns.min(end_ns);
+        self.last_victim = Some(node);
+        stage
+            .queue
             .at(end_ns, Event::Client(ClientEvent::Signal(Signal::Heal)));
     }
 }

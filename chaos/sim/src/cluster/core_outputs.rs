@@ -5,15 +5,19 @@ use meridian_causal::ZoneId;
 use meridian_core::api::core_routing;
 use meridian_core::api::fast_path::LogPosition;
 use meridian_core::api::inputs_outputs::{Observation, OperatorNotice};
-use meridian_core::api::peer_message::PeerMessage;
 use meridian_core::api::request::Response;
 use meridian_core::error::Error;
 use meridian_core::ids::{NodeId, RequestId};
+use meridian_core::marks::MarkSet;
 use meridian_core::{Input, Outputs};
 
 use super::Cluster;
-use super::client_events::{CallId, ClientEvent, Owner};
+use super::aimed_faults::Stage;
+use super::client_events::{CallId, ClientEvent};
 use super::event::Event;
+use super::node_disks::node_disks;
+use super::reads::ReadTask;
+use super::stale_disks::response_in;
 use crate::checkers::WriteAck;
 use crate::node::{SimNode, node_index, zone_id};
 use crate::rng::RandomDraws;
@@ -21,24 +25,6 @@ use crate::violation::{CheckerResult, Violation};
 
 /// The prefix of the message of [`Error::Corruption`].
 const CORRUPTION_PREFIX: &str = "stored data is damaged: ";
-
-/// Returns the response that `message` carries, if any. `own` is the sending node.
-///
-/// A message that `own` only relays is ignored, because its response comes from another node.
-pub(crate) fn response_in(message: &PeerMessage, own: NodeId) -> Option<&Result<Response, Error>> {
-    match message {
-        PeerMessage::ForwardResponse { result, .. } => Some(&**result),
-        PeerMessage::Relayed(relayed) if relayed.from == own => response_in(&relayed.message, own),
-        PeerMessage::Raft { .. }
-        | PeerMessage::Forward { .. }
-        | PeerMessage::Replication { .. }
-        | PeerMessage::RaftSnapshot { .. }
-        | PeerMessage::FastPath { .. }
-        | PeerMessage::Pulse(_)
-        | PeerMessage::Admission(_)
-        | PeerMessage::Relayed(_) => None,
-    }
-}
 
 /// Returns the writes to `sync` keyspaces that a node acknowledges in `out`, either to a client or
 /// to the node that forwarded the request.
@@ -62,18 +48,11 @@ fn acknowledgements(own: NodeId, out: &Outputs) -> Vec<WriteAck> {
 impl Cluster {
     /// Drains `self.out` and routes each output to its destination.
     pub(crate) fn route_outputs(&mut self, node: usize, core: usize) -> CheckerResult {
-        let mut out = std::mem::take(&mut self.out);
-        let faults = self.strike_at_marks(node);
-        if !faults.is_empty() {
-            // The checkers see what the node has applied, even if it crashes before it sends anything.
-            self.record_observations(node, &mut out.observations)?;
-            for (kind, fault) in faults {
-                self.inject_if_safe(kind, fault);
-            }
-            if !self.nodes.is_up(node) {
-                return Ok(());
-            }
+        let (mut out, now) = (std::mem::take(&mut self.out), self.now());
+        if !self.survives_strike(node, &mut out)? {
+            return Ok(());
         }
+
         if let Some(machine) = self
             .nodes
             .get(node)
@@ -84,7 +63,7 @@ impl Cluster {
         }
         out.reads.append(&mut out.peer_reads);
         let acked = acknowledgements(self.nodes.id_of(node), &out);
-        self.check_stale_disk(node, &out)?;
+        self.stale_disks.check(&self.nodes, now, node, &out)?;
         if self.scenario.is_witness(node) && !out.reads.is_empty() {
             let message = format!("the witness n{} has served a read", node + 1);
             return Err(Violation::new("witness", self.queue.now(), message));
@@ -92,14 +71,21 @@ impl Cluster {
         for (to, message) in out.messages.drain(..) {
             self.send_message(node, core, node_index(to), message);
         }
-        let drops_responses = self.is_dropping_responses(node);
+        let drops_responses = self.client_responses.is_blocked(node, now);
         for (id, result) in out.replies.drain(..).filter(|_| !drops_responses) {
             self.observer
                 .check_response(self.queue.now(), id.0, result.as_ref().err())?;
-            self.send_response(id.0, result);
+            self.send_response(id, result);
         }
         for read in out.reads.drain(..) {
-            self.schedule_read(node, core, read)?;
+            let boot = self.nodes.get(node).map_or(0, |machine| machine.boot);
+            ReadTask {
+                node,
+                boot,
+                core,
+                read,
+            }
+            .schedule(self)?;
         }
         self.record_observations(node, &mut out.observations)?;
         for acked in &acked {
@@ -125,6 +111,32 @@ impl Cluster {
         Ok(())
     }
 
+    /// Injects the faults that are aimed at the marks that `node` has just reached. Returns `false` if they stop it.
+    fn survives_strike(&mut self, node: usize, out: &mut Outputs) -> Result<bool, Box<Violation>> {
+        let reached = MarkSet::take_recent();
+        if !self.scenario.faults.is_aimed || !self.has_new_faults() {
+            return Ok(true);
+        }
+        let mut stage = Stage {
+            scenario: &mut self.scenario,
+            queue: &mut self.queue,
+            nemesis: &self.nemesis,
+            keys: &self.keys,
+            trace: &mut self.trace,
+        };
+        let faults = self.aimed.strike_at_marks(&mut stage, node, reached);
+        if faults.is_empty() {
+            return Ok(true);
+        }
+
+        // The checkers see what the node has applied, even if it crashes before it sends anything.
+        self.record_observations(node, &mut out.observations)?;
+        for (kind, fault) in faults {
+            self.inject_if_safe(kind, fault);
+        }
+        Ok(self.nodes.is_up(node))
+    }
+
     /// Passes the changes that concern the whole node to its other cores.
     fn share_with_cores(&mut self, node: usize, core: usize, out: &mut Outputs) -> CheckerResult {
         if std::mem::take(&mut out.is_rolled_back) {
@@ -134,14 +146,15 @@ impl Cluster {
             self.broadcast_to_cores(node, core, &Input::StoreValidity(validity))?;
         }
         if let Some(routes) = out.peer_routes.take() {
-            self.check_settled(format_args!(
-                "n{} changed its routes to {routes:?}",
-                node + 1
-            ))?;
+            self.stability.check_settled(
+                self.queue.now(),
+                format_args!("n{} changed its routes to {routes:?}", node + 1),
+            )?;
             self.broadcast_to_cores(node, core, &Input::PeerRoutes(routes))?;
         }
         if let Some(catalog) = out.catalog.take() {
-            self.publish_catalog(node, core, catalog)?;
+            self.observe_catalog(node, &catalog)?;
+            self.broadcast_to_cores(node, core, &Input::Catalog(catalog))?;
         }
         Ok(())
     }
@@ -198,23 +211,11 @@ impl Cluster {
     }
 
     /// Sends a response to a client after a short delay. The link to a client never fails.
-    pub(crate) fn send_response(&mut self, id: u64, result: Result<Response, Error>) {
+    pub(crate) fn send_response(&mut self, id: RequestId, result: Result<Response, Error>) {
         self.stats.disk_full_errors += u64::from(result == Err(Error::DiskFull));
         let delay_ns = self.rng.between(50_000, 300_000);
-        let call = CallId(RequestId(id));
-        if call.owner() != Owner::NOBODY {
-            return self.queue.after(
-                delay_ns,
-                Event::Client(ClientEvent::Outcome(call, Box::new(Some(result)))),
-            );
-        }
-        self.queue.after(
-            delay_ns,
-            Event::Response {
-                id,
-                result: Box::new(result),
-            },
-        );
+        let outcome = ClientEvent::Outcome(CallId(id), Box::new(Some(result)));
+        self.queue.after(delay_ns, Event::Client(outcome));
     }
 
     /// Passes the observations (internal events, such as an applied log entry) that `node` reported
@@ -230,7 +231,8 @@ impl Cluster {
             match &observation {
                 Observation::BecameLeader { group, .. } => {
                     self.stats.leaders += 1;
-                    self.check_leader_settled(node, *group)?;
+                    self.stability
+                        .check_leader_settled(self.queue.now(), node, *group)?;
                 }
                 Observation::Effect { group, dot, .. } => {
                     let zone = self.scenario.topology.zone_of(node);
@@ -287,7 +289,8 @@ impl Cluster {
                 if self.losses.node_with_lost_tail == Some(node)
                     && detail.contains("outdated copy") => {}
             OperatorNotice::Damaged { detail }
-                if self.corruption.has_affected(node) && detail.starts_with(CORRUPTION_PREFIX) =>
+                if self.damage.affected.contains(&node)
+                    && detail.starts_with(CORRUPTION_PREFIX) =>
             {
                 self.stats.damage_found += 1;
             }
@@ -322,18 +325,6 @@ impl Cluster {
         Ok(())
     }
 
-    /// Passes new cluster metadata from a node's first core, which maintains it, to the checkers
-    /// and to the node's other cores.
-    fn publish_catalog(
-        &mut self,
-        node: usize,
-        core: usize,
-        catalog: std::sync::Arc<meridian_core::catalog::Catalog>,
-    ) -> CheckerResult {
-        self.observe_catalog(node, &catalog)?;
-        self.broadcast_to_cores(node, core, &Input::Catalog(catalog))
-    }
-
     /// Shows the checkers a catalog that `node` has applied.
     pub(crate) fn observe_catalog(
         &mut self,
@@ -341,8 +332,10 @@ impl Cluster {
         catalog: &std::sync::Arc<meridian_core::catalog::Catalog>,
     ) -> CheckerResult {
         self.observer.observe_catalog(self.queue.now(), catalog)?;
-        self.observe_zone_copies(catalog)?;
-        self.check_placement_settled(catalog)?;
+        self.zone_copies
+            .observe_catalog(self.queue.now(), catalog, &node_disks(&self.nodes))?;
+        self.stability
+            .check_placement_settled(self.queue.now(), catalog)?;
         self.keys.shards = self.keyspace().shards();
         self.track_catalog(node, catalog)
     }

@@ -2,18 +2,18 @@
 
 use meridian_core::Input;
 use meridian_core::api::core_routing;
+use meridian_core::api::node_condition::NodeCondition;
 use meridian_core::api::peer_message::PeerMessage;
 use meridian_core::api::request::{DriverRequest, Request};
-use meridian_core::ids::RequestId;
+use meridian_core::catalog::feature_level::{FeatureLevel, VersionAnnouncement};
 
 use super::Cluster;
 use super::client_events::{CallId, ClientEvent, Signal};
 use super::event::Event;
-use super::request_ids::{REBUILDS, SETTINGS};
-use super::request_translation::translate;
+use super::node_disks::node_disks;
+use super::reads::{ReadTask, serve_delayed_reads};
 use crate::node::NextCoreStep;
-use crate::operator_plan;
-use crate::rng::{MS, RandomDraws, RngStreams};
+use crate::rng::{MS, RandomDraws};
 use crate::violation::{CheckerResult, Violation};
 use crate::wire::Link;
 
@@ -21,31 +21,18 @@ use crate::wire::Link;
 const AUDIT_INTERVAL_NS: u64 = 3_000 * MS;
 
 impl Cluster {
-    /// Starts every machine, and schedules the first events of the clients, the operator and the
-    /// fault injector.
+    /// Starts every machine. In a run with upgrades, they have the previous release.
     pub(crate) fn start_nodes(&mut self) -> CheckerResult {
-        self.schedule_upgrades();
-        for node in 0..self.nodes.len() {
-            self.start_node(node)?;
+        let old = self
+            .nodes
+            .members()
+            .filter(|_| self.scenario.mixed_versions);
+        for node in old.collect::<Vec<_>>() {
+            if let Some(machine) = self.nodes.get_mut(node) {
+                machine.set_feature_level(FeatureLevel::FLOOR);
+            }
         }
-
-        for (number, (at, _)) in self.scenario.script.iter().enumerate() {
-            self.queue.at(*at, Event::Scripted(number));
-        }
-        for (at, action) in
-            operator_plan::plan_actions(&self.scenario, RngStreams::new(self.scenario.seed))
-        {
-            self.queue.at(at, Event::Operate { action, attempt: 0 });
-        }
-
-        self.schedule_wan_step();
-        self.schedule_death_step();
-        self.schedule_scrub_step();
-        self.schedule_zone_disk_loss();
-        self.schedule_lost_tail();
-        self.schedule_zone_loss();
-
-        Ok(())
+        (0..self.nodes.len()).try_for_each(|node| self.start_node(node))
     }
 
     /// Handles events until one is for a workload or the script.
@@ -63,7 +50,8 @@ impl Cluster {
             };
             self.stats.events += 1;
 
-            if let Some(until) = self.paused_until(&event) {
+            let paused = event.node().filter(|node| self.is_paused(*node));
+            if let Some(&until) = paused.and_then(|node| self.paused.get(&node)) {
                 self.queue.at(until, event);
             } else if let Some(event) = self.dispatch(event)? {
                 return Ok(event);
@@ -73,45 +61,38 @@ impl Cluster {
 
     fn dispatch(&mut self, event: Event) -> Result<Option<ClientEvent>, Box<Violation>> {
         if self.trace.is_enabled() {
-            self.trace_event(&event);
+            event.record(&mut self.trace, self.queue.now());
         }
 
         match event {
             Event::Tick { node, boot } => return Ok(self.begin_tick(node, boot)),
             Event::Deliver { from, to, message } => self.on_message(from, to, *message)?,
-            Event::Request {
-                node,
-                id,
-                timeout_ns,
-                request,
-            } => self.on_request(node, id, timeout_ns, *request)?,
+
             Event::WriteDone { node, boot, core } => self.on_write_done(node, boot, core)?,
             Event::WakeCore { node, boot, core } => self.on_core_wake(node, boot, core)?,
             Event::ServeRead { node, boot, read } => {
                 let (core, read) = *read;
-                self.serve_read(node, boot, core, read)?;
+                ReadTask {
+                    node,
+                    boot,
+                    core,
+                    read,
+                }
+                .serve(self)?;
             }
-            Event::Response { id, .. } if id >> 32 == SETTINGS => {}
-            Event::Response { id, result } if id >> 32 == REBUILDS => {
-                self.on_rebuild_response(id, result.is_ok());
-            }
-            Event::Response { id, result } => self.on_operator_result(id, Some(*result)),
-            Event::Operate { action, attempt } => self.run_operator_action(action, attempt),
-            Event::Timeout { id } => self.on_operator_result(id, None),
-            Event::SwitchRelease { node } => self.switch_release(node),
             Event::SendClocks { node, boot } => self.send_clock_reports(node, boot),
             Event::ClockReport {
                 from,
                 to,
                 report: (report, passed_ms),
             } => self.on_clock_report(from, to, report, passed_ms),
-            Event::Retire(step) => self.run_retire_step(step),
+
             Event::SkipHour => {
                 self.skip_hour();
                 return Ok(Some(ClientEvent::Signal(Signal::HourSkipped)));
             }
             Event::Nemesis => self.inject_random_fault(),
-            Event::Scripted(number) => self.run_scripted_fault(number),
+
             Event::Fault(undo) => self.apply_fault_step(undo)?,
             Event::Client(event) => return Ok(Some(event)),
         }
@@ -129,7 +110,7 @@ impl Cluster {
         };
         let mut unreported = machine.take_recovered();
         self.record_observations(node, &mut unreported)?;
-        let is_damaged = self.has_damaged_files(node);
+        let is_damaged = self.damage.current == Some(node) || self.damage.is_permanent(node);
         let Some(machine) = self.nodes.get_mut(node) else {
             return Ok(());
         };
@@ -157,7 +138,8 @@ impl Cluster {
             self.observe_catalog(node, &catalog)?;
         }
         self.observer.record_restart(node);
-        self.find_informed_peers(node);
+        self.stale_disks
+            .record_start(&self.nodes, &self.network, now, node);
         let phase = self.rng.between(0, tick);
         self.queue.after(phase, Event::Tick { node, boot });
         self.queue.after(phase, Event::SendClocks { node, boot });
@@ -165,11 +147,35 @@ impl Cluster {
             self.drive_core(node, core)?;
         }
         self.connect_peers(node)?;
-        self.report_initial_condition(node)
+
+        // The cores initially assume that their disk is healthy.
+        let condition = self.nodes.advertised_condition(node);
+        if condition == NodeCondition::Healthy {
+            return Ok(());
+        }
+        self.notify_condition(node, node, condition)
+    }
+
+    /// Connects a newly started node to its peers. Both ends of each link announce the feature level that they support.
+    fn connect_peers(&mut self, node: usize) -> CheckerResult {
+        for other in (0..self.nodes.len()).filter(|other| *other != node) {
+            if !self.nodes.is_up(other) {
+                continue;
+            }
+            for (to, from) in [(other, node), (node, other)] {
+                let announcement = self.nodes.get(from).map(|machine| VersionAnnouncement {
+                    level: machine.feature_level(),
+                    ..VersionAnnouncement::default()
+                });
+                let node = self.nodes.id_of(from);
+                self.push_input(to, 0, Input::VersionAnnounced { node, announcement })?;
+            }
+        }
+        Ok(())
     }
 
     fn on_message(&mut self, from: usize, to: usize, mut message: PeerMessage) -> CheckerResult {
-        if self.is_peer_rejected(from, to) || self.is_repeated_after_restart(from, to, &message) {
+        if self.is_dropped(from, to, &message) {
             return Ok(());
         }
         if self.scenario.topology.zone_of(from) == self.scenario.topology.zone_of(to) {
@@ -195,13 +201,18 @@ impl Cluster {
         self.push_input(to, core, Input::Peer { from, message })
     }
 
-    fn is_repeated_after_restart(&mut self, from: usize, to: usize, message: &PeerMessage) -> bool {
-        let Some(machine) = self.nodes.get(to).filter(|machine| machine.is_up()) else {
+    /// Returns whether a connection would not deliver `message`: its sender is retired, or the receiver has had it before a restart.
+    fn is_dropped(&mut self, from: usize, to: usize, message: &PeerMessage) -> bool {
+        let Some((machine, catalog)) = self.nodes.get(to).zip(self.nodes.catalog_of(to)) else {
             return false;
         };
-        let (sender, receiver) = (self.nodes.id_of(from), (self.nodes.id_of(to), machine.boot));
-        self.forwards
-            .is_repeated_after_restart(sender, receiver, message)
+        let (sender, scenario) = (self.nodes.id_of(from), &self.scenario);
+        let rejects_removed =
+            scenario.retirement.is_some() && !scenario.injected_bugs.accept_retired_zone.is_on();
+        rejects_removed && catalog.has_removed(sender)
+            || self
+                .forwards
+                .is_repeated_after_restart(sender, (machine.id, machine.boot), message)
     }
 
     /// Schedules the next tick. The workloads see this one before the cores do.
@@ -209,16 +220,14 @@ impl Cluster {
         self.nodes.live_cores(node, boot)?;
         let tick_ns = self.nodes.get(node)?.tick_ns();
         self.queue.after(tick_ns, Event::Tick { node, boot });
-        self.prune_informed_peers(node);
+        self.stale_disks
+            .prune(&self.nodes, &self.network, self.queue.now(), node);
 
         self.ticking = Some((node, boot));
         Some(ClientEvent::Signal(Signal::Tick(node)))
     }
 
     fn finish_tick(&mut self, node: usize, boot: u64) -> CheckerResult {
-        self.tick_corruption(node)?;
-        self.tick_quota(node);
-        self.tick_load(node);
         self.probe_disk(node)?;
         if let Some(machine) = self.nodes.get_mut(node) {
             let mut delays = self.wan.bandwidth.delays(self.queue.now(), node);
@@ -235,37 +244,8 @@ impl Cluster {
         }
 
         let machine = self.nodes.get(node).filter(|machine| machine.boot == boot);
-        let audited = machine.filter(|_| self.is_audit_due(node));
+        let audited = machine.filter(|machine| self.now() % AUDIT_INTERVAL_NS < machine.tick_ns());
         audited.map_or(Ok(()), |machine| machine.audit(self.queue.now()))
-    }
-
-    /// Returns whether this is the first tick of `node` in an interval between two audits.
-    fn is_audit_due(&self, node: usize) -> bool {
-        let tick_ns = self
-            .nodes
-            .get(node)
-            .map_or(0, crate::node::SimNode::tick_ns);
-        self.queue.now() % AUDIT_INTERVAL_NS < tick_ns
-    }
-
-    fn on_request(
-        &mut self,
-        node: usize,
-        id: u64,
-        timeout_ns: u64,
-        request: Request,
-    ) -> CheckerResult {
-        if self.is_dropping_requests(node) {
-            return Ok(());
-        }
-        let Some((request, _)) = translate(self, node, CallId(RequestId(id)), request) else {
-            return Ok(());
-        };
-
-        let core = self.core_for_request(node, &request.body);
-        let zone = crate::node::zone_id(self.scenario.topology.zone_of(node));
-        self.observer.record_request(id, &request.body, zone);
-        self.submit(node, core, CallId(RequestId(id)), timeout_ns, request)
     }
 
     /// Passes a request to a core.
@@ -327,9 +307,11 @@ impl Cluster {
             return Ok(());
         };
         let next = machine.finish_write(core, now, &mut self.out);
-        self.serve_delayed_reads(node, core)?;
+        serve_delayed_reads(self, node, core)?;
         self.route_outputs(node, core)?;
-        self.check_zone_copies()?;
+        if self.zone_copies.is_active() {
+            self.zone_copies.check(now, &node_disks(&self.nodes))?;
+        }
         if self.schedule_next(node, core, next) {
             self.drive_core(node, core)
         } else {
@@ -343,7 +325,13 @@ impl Cluster {
         match next {
             NextCoreStep::Continue => true,
             NextCoreStep::Idle => {
-                self.schedule_core_wake(node, core);
+                let now = self.now();
+                if let Some(machine) = self.nodes.get_mut(node)
+                    && let Some(ns) = machine.wake_after_ns(core, now)
+                {
+                    let boot = machine.boot;
+                    self.queue.after(ns, Event::WakeCore { node, boot, core });
+                }
                 false
             }
             NextCoreStep::Write(ns) => {
@@ -358,18 +346,6 @@ impl Cluster {
         }
     }
 
-    /// Schedules a wake-up for an idle core that has a timer pending.
-    fn schedule_core_wake(&mut self, node: usize, core: usize) {
-        let now = self.queue.now();
-        let Some(machine) = self.nodes.get_mut(node) else {
-            return;
-        };
-        let boot = machine.boot;
-        if let Some(ns) = machine.wake_after_ns(core, now) {
-            self.queue.after(ns, Event::WakeCore { node, boot, core });
-        }
-    }
-
     fn on_core_wake(&mut self, node: usize, boot: u64, core: usize) -> CheckerResult {
         if self.nodes.live_cores(node, boot).is_none() {
             return Ok(());
@@ -378,60 +354,5 @@ impl Cluster {
             machine.on_wakeup(core);
         }
         self.drive_core(node, core)
-    }
-
-    fn trace_event(&mut self, event: &Event) {
-        let now = self.queue.now();
-        match event {
-            Event::Deliver { from, to, message } => {
-                let text = self.trace.format_message(message);
-                self.trace.record(
-                    now,
-                    format_args!("deliver n{}->n{} {text}", from + 1, to + 1),
-                );
-            }
-            Event::Tick { node, boot } => self
-                .trace
-                .record(now, format_args!("tick n{} boot {boot}", node + 1)),
-            Event::WriteDone { node, boot, core } => {
-                self.trace.record(
-                    now,
-                    format_args!("written n{} boot {boot} core {core}", node + 1),
-                );
-            }
-            Event::WakeCore { node, boot, core } => self.trace.record(
-                now,
-                format_args!("due n{} boot {boot} core {core}", node + 1),
-            ),
-            Event::Request {
-                node,
-                id,
-                timeout_ns,
-                request,
-            } => {
-                let (node, text) = (node + 1, self.trace.format_payload(request));
-                self.trace.record(
-                    now,
-                    format_args!("request {id} n{node} timeout_ns={timeout_ns} {text}"),
-                );
-            }
-            Event::Response { id, result } => {
-                let (is_ok, text) = (result.is_ok(), self.trace.format_payload(result));
-                self.trace
-                    .record(now, format_args!("response {id} ok={is_ok} {text}"));
-            }
-            other @ (Event::ServeRead { .. }
-            | Event::Timeout { .. }
-            | Event::Operate { .. }
-            | Event::SwitchRelease { .. }
-            | Event::SendClocks { .. }
-            | Event::ClockReport { .. }
-            | Event::Retire(_)
-            | Event::SkipHour
-            | Event::Nemesis
-            | Event::Scripted(_)
-            | Event::Fault(_)
-            | Event::Client(_)) => self.trace.record(now, format_args!("{other:?}")),
-        }
     }
 }

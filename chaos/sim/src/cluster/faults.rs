@@ -4,78 +4,22 @@ use meridian_core::api::node_condition::NodeCondition;
 use meridian_core::catalog::Mode;
 
 use super::Cluster;
-use super::event::Event;
-use super::lost_tail::TailLoss;
-use crate::cluster_clock::SimClusterClock;
+use super::event::{Event, FaultStep};
+use super::partial_partition::CutPlanner;
+use crate::event_queue::EventQueue;
 use crate::nemesis::{FaultAction, FaultKind};
 use crate::network::Network;
 use crate::node::SimNode;
-use crate::rng::MS;
+use crate::rng::{MS, RandomDraws};
 use crate::violation::CheckerResult;
 
 /// The simulated time between two one-hour clock advances of a `SkipHours` fault. It is long enough
 /// for nodes to read their clocks and notice what has expired.
 const SIMULATED_NS_PER_HOUR: u64 = 400 * MS;
 
-/// A scheduled step of a fault. Most steps end the fault.
-#[derive(Clone, Debug)]
-pub(crate) enum FaultStep {
-    /// Reconnects these links.
-    Reconnect(Vec<(usize, usize)>),
-    /// Stops dropping and duplicating messages on these links.
-    Stabilize(Vec<(usize, usize)>),
-    /// Removes the added delay from these links.
-    EndDelay(Vec<(usize, usize)>),
-    /// Restarts a crashed node, unless it has been started since.
-    Restart {
-        /// The index of the node.
-        node: usize,
-        /// How many times the node had started when it crashed.
-        boot: u64,
-    },
-    /// Returns this node's disk to normal speed.
-    EndSlowDisk(usize),
-    /// Sets the free-space condition of this node's disk, which may be better or worse than before.
-    SetSpace(usize, NodeCondition),
-    /// Replaces this node's disk with an empty one.
-    RemoveDisk(usize),
-    /// Wipes the disk of a zone's only node, provided that other zones receive its data before a
-    /// deadline.
-    LoseOnlyDisk {
-        /// The index of the node.
-        node: usize,
-        /// The time by which other zones must have the node's data, or else the fault is abandoned.
-        /// It is `None` in the first step, before clients are blocked from the node.
-        deadline: Option<u64>,
-    },
-    /// Runs the first step of `lost_tail`.
-    BeginTail,
-    /// Runs its last step.
-    LoseTail(Box<TailLoss>),
-    /// Installs the original or the newest disk in a node whose disk was replaced.
-    SwapDisk {
-        /// The index of the node.
-        node: usize,
-        /// Whether to install the original, now stale, disk.
-        use_stale: bool,
-    },
-    /// Shifts this node's wall clock by a number of milliseconds, either to make it wrong or to
-    /// correct it.
-    ShiftClock(usize, i64),
-    /// Runs the next step of `wan_faults`.
-    Wan,
-    /// Runs the next step of `node_deaths`.
-    Death,
-    /// Runs the next step of `rebuilds`.
-    Scrub,
-    /// Makes a node that was granted a rebuild discard its store.
-    DiscardStore {
-        /// The index of the node.
-        node: usize,
-        /// How many times the node had started when it requested the rebuild.
-        boot: u64,
-    },
-}
+/// How long clients are blocked from a node before it loses its disk, so that its acknowledged
+/// writes can replicate to the other zones.
+const DRAIN_NS: u64 = 1_500 * MS;
 
 impl Cluster {
     pub(crate) fn inject_random_fault(&mut self) {
@@ -135,14 +79,14 @@ impl Cluster {
                     self.crash(node, down_ns);
                 }
             }
-            FaultAction::ClockJump { node, max_ms } => {
-                self.with_clock(node, |clock, now| clock.jump(now, max_ms));
+            FaultAction::WrongClocks { steps } => {
+                self.clocks_wrong_until = schedule_clock_shifts(&mut self.queue, steps);
             }
-            FaultAction::ShiftClock { node, by_ms } => {
-                self.with_clock(node, |clock, now| clock.shift_by(now, by_ms));
+            FaultAction::Pause { nodes, for_ns } => {
+                let until = self.now() + for_ns;
+                self.paused
+                    .extend(nodes.into_iter().map(|node| (node, until)));
             }
-            FaultAction::WrongClocks { steps: shifts } => self.schedule_clock_shifts(shifts),
-            FaultAction::Pause { nodes, for_ns } => self.pause_nodes(&nodes, for_ns),
             FaultAction::Delay {
                 links,
                 by_ns,
@@ -154,64 +98,34 @@ impl Cluster {
                 self.queue
                     .after(for_ns, Event::Fault(FaultStep::EndDelay(links)));
             }
-            FaultAction::SkipHours { hours } => self.schedule_skipped_hours(hours),
-            FaultAction::SlowDisk {
-                node,
-                factor,
-                for_ns,
-            } => {
-                self.with_machine(node, |machine| machine.disk_slowdown = factor);
+            FaultAction::SkipHours { hours } => (0..u64::from(hours)).for_each(|hour| {
                 self.queue
-                    .after(for_ns, Event::Fault(FaultStep::EndSlowDisk(node)));
+                    .after(hour * SIMULATED_NS_PER_HOUR, Event::SkipHour);
+            }),
+            FaultAction::ClockJump { node, .. }
+            | FaultAction::ShiftClock { node, .. }
+            | FaultAction::StallDisk { node, .. }
+            | FaultAction::FailWrite { node }
+            | FaultAction::SlowDisk { node, .. }
+            | FaultAction::FillDisk { node, .. } => {
+                if let Some(machine) = self.nodes.get_mut(node) {
+                    disturb_machine(machine, &mut self.queue, &fault);
+                }
             }
-            FaultAction::StallDisk { node, for_ns } => {
-                self.with_machine(node, |machine| machine.stall_ns = for_ns);
-            }
-            FaultAction::FillDisk {
-                node,
-                condition,
-                for_ns,
-            } => self.schedule_full_disk(node, condition, for_ns),
             FaultAction::Wipe { node, down_ns } => self.wipe(node, down_ns),
             FaultAction::StaleDisk {
                 node,
                 after_ns,
                 for_ns,
-            } => self.schedule_stale_disk(node, after_ns, for_ns),
+            } => {
+                self.client_requests
+                    .block(node, self.queue.now() + DRAIN_NS);
+                schedule_stale_disk(&mut self.queue, node, after_ns, for_ns);
+            }
             FaultAction::WipeZone { nodes } => nodes
                 .into_iter()
                 .for_each(|(node, down_ns)| self.wipe(node, down_ns)),
-            FaultAction::FailWrite { node } => {
-                if let Some(machine) = self.nodes.get_mut(node).filter(|machine| machine.is_up()) {
-                    machine.fail_next_write();
-                }
-            }
         }
-    }
-
-    fn schedule_skipped_hours(&mut self, hours: u32) {
-        for hour in 0..u64::from(hours) {
-            self.queue
-                .after(hour * SIMULATED_NS_PER_HOUR, Event::SkipHour);
-        }
-    }
-
-    fn schedule_full_disk(&mut self, node: usize, condition: NodeCondition, for_ns: u64) {
-        self.queue
-            .after(0, Event::Fault(FaultStep::SetSpace(node, condition)));
-        let reset = FaultStep::SetSpace(node, NodeCondition::Healthy);
-        self.queue.after(for_ns, Event::Fault(reset));
-    }
-
-    fn schedule_clock_shifts(&mut self, shifts: Vec<(usize, i64, u64)>) {
-        let mut after_ns = 0;
-        for (node, by_ms, for_ns) in shifts {
-            let [wrong, right] = [by_ms, -by_ms].map(|by_ms| FaultStep::ShiftClock(node, by_ms));
-            self.queue.after(after_ns, Event::Fault(wrong));
-            after_ns += for_ns;
-            self.queue.after(after_ns, Event::Fault(right));
-        }
-        self.clocks_wrong_until = self.queue.now() + after_ns;
     }
 
     pub(crate) fn for_links(
@@ -224,15 +138,46 @@ impl Cluster {
         }
     }
 
-    fn with_machine(&mut self, node: usize, apply: impl FnOnce(&mut SimNode)) {
-        if let Some(machine) = self.nodes.get_mut(node) {
-            apply(machine);
-        }
+    /// Returns whether the nemesis may still start faults.
+    pub(crate) const fn has_new_faults(&self) -> bool {
+        !self.is_healing && self.aimed.last_victim.is_none()
     }
 
-    fn with_clock(&mut self, node: usize, apply: impl FnOnce(&mut SimClusterClock, u64)) {
-        let now = self.queue.now();
-        self.with_machine(node, |machine| apply(&mut machine.clock, now));
+    pub(crate) fn is_paused(&self, node: usize) -> bool {
+        self.paused
+            .get(&node)
+            .is_some_and(|until| *until > self.now())
+    }
+
+    /// Stops `node` until it is removed from `powered_off` and started.
+    pub(crate) fn power_off(&mut self, node: usize) {
+        self.powered_off.insert(node);
+        self.crash(node, 0);
+    }
+
+    pub(crate) fn remove_disk(&mut self, node: usize) {
+        let down_ns = self.rng.between(20, 500) * MS;
+        self.wipe(node, down_ns);
+    }
+
+    /// Restarts `node` with its stale disk if `use_stale` is set, or else with its newer disk. Does
+    /// nothing if that disk is already installed.
+    pub(crate) fn swap_disk(&mut self, node: usize, use_stale: bool) {
+        let has_stale = |machine: &SimNode| machine.has_stale_disk();
+        if self
+            .nodes
+            .get(node)
+            .is_none_or(|machine| has_stale(machine) == use_stale)
+        {
+            return;
+        }
+        self.crash(node, 20 * MS);
+        if let Some(machine) = self.nodes.get_mut(node) {
+            machine.swap_disks();
+            if has_stale(machine) == use_stale {
+                self.observer.record_disk_swap(node, use_stale);
+            }
+        }
     }
 
     /// Cuts the power of a node and schedules its restart after `down_ns`.
@@ -275,10 +220,7 @@ impl Cluster {
             FaultStep::Reconnect(_) if self.is_healing => {}
             FaultStep::Reconnect(links) => self.for_links(&links, Network::unblock),
             FaultStep::Stabilize(links) => self.for_links(&links, Network::end_burst),
-            FaultStep::Wan => return self.run_wan_step(),
-            FaultStep::Death => return self.run_death_step(),
-            FaultStep::Scrub => return self.run_scrub_step(),
-            FaultStep::DiscardStore { node, boot } => self.discard_store(node, boot),
+
             FaultStep::EndDelay(links) => {
                 self.for_links(&links, |network, from, to| network.slow_down(from, to, 0));
             }
@@ -297,9 +239,7 @@ impl Cluster {
                 self.swap_disk(node, use_stale);
             }
             FaultStep::RemoveDisk(_) | FaultStep::SwapDisk { .. } => {}
-            FaultStep::LoseOnlyDisk { node, deadline } => self.lose_only_disk(node, deadline),
-            FaultStep::BeginTail => self.begin_tail(),
-            FaultStep::LoseTail(loss) => self.lose_tail(*loss),
+            FaultStep::ShutDown(node) => self.remove_machine(node),
             FaultStep::EndSlowDisk(node) => {
                 if let Some(machine) = self.nodes.get_mut(node) {
                     machine.disk_slowdown = 1;
@@ -311,7 +251,9 @@ impl Cluster {
                     .get(node)
                     .is_some_and(|machine| machine.boot == boot)
                 {
-                    self.draw_cold_start(node);
+                    if let Some(fault) = self.aimed.draw_cold_start(&self.scenario.faults, node) {
+                        self.apply_fault(fault);
+                    }
                     return self.start_node(node);
                 }
             }
@@ -324,20 +266,87 @@ impl Cluster {
     pub(crate) fn heal(&mut self) -> CheckerResult {
         self.healed_at_ns = self.now();
         self.network.heal_all();
-        self.restore_value_files();
+
         for machine in self.nodes.iter_mut() {
             machine.disk_slowdown = 1;
             machine.stall_ns = 0;
             machine.widen_snapshot_pages();
         }
-        self.finish_upgrades();
+
         for node in 0..self.nodes.len() {
             self.swap_disk(node, false);
             self.start_node(node)?;
             self.set_disk_condition(node, NodeCondition::Healthy)?;
         }
-        self.start_partial_partition();
+
+        let cut = CutPlanner { cluster: self }.draw();
+        self.note(format_args!("stays cut: {:?}", cut.links));
+        self.for_links(&cut.links, Network::block);
+        self.lasting_cut = cut;
 
         Ok(())
+    }
+}
+
+/// Applies a fault that changes only one machine.
+fn disturb_machine(machine: &mut SimNode, queue: &mut EventQueue<Event>, fault: &FaultAction) {
+    let now = queue.now();
+    match *fault {
+        FaultAction::ClockJump { max_ms, .. } => machine.clock.jump(now, max_ms),
+        FaultAction::ShiftClock { by_ms, .. } => machine.clock.shift_by(now, by_ms),
+        FaultAction::SlowDisk {
+            node,
+            factor,
+            for_ns,
+        } => {
+            machine.disk_slowdown = factor;
+            queue.after(for_ns, Event::Fault(FaultStep::EndSlowDisk(node)));
+        }
+        FaultAction::FillDisk {
+            node,
+            condition,
+            for_ns,
+        } => {
+            queue.after(0, Event::Fault(FaultStep::SetSpace(node, condition)));
+            queue.after(
+                for_ns,
+                Event::Fault(FaultStep::SetSpace(node, NodeCondition::Healthy)),
+            );
+        }
+        FaultAction::StallDisk { for_ns, .. } => machine.stall_ns = for_ns,
+        FaultAction::FailWrite { .. } if machine.is_up() => machine.fail_next_write(),
+        FaultAction::FailWrite { .. }
+        | FaultAction::Partition { .. }
+        | FaultAction::LossyLinks { .. }
+        | FaultAction::Crash { .. }
+        | FaultAction::WrongClocks { .. }
+        | FaultAction::Pause { .. }
+        | FaultAction::Delay { .. }
+        | FaultAction::SkipHours { .. }
+        | FaultAction::Wipe { .. }
+        | FaultAction::StaleDisk { .. }
+        | FaultAction::WipeZone { .. } => {}
+    }
+}
+
+/// Makes one clock after the other wrong, and returns the time at which the last one is corrected.
+fn schedule_clock_shifts(queue: &mut EventQueue<Event>, shifts: Vec<(usize, i64, u64)>) -> u64 {
+    let mut at_ns = queue.now();
+    for (node, by_ms, for_ns) in shifts {
+        queue.at(at_ns, Event::Fault(FaultStep::ShiftClock(node, by_ms)));
+        at_ns += for_ns;
+        queue.at(at_ns, Event::Fault(FaultStep::ShiftClock(node, -by_ms)));
+    }
+    at_ns
+}
+
+/// Replaces the disk of `node` once it is drained. After `after_ns` more, the original disk is reinstalled for `for_ns`.
+fn schedule_stale_disk(queue: &mut EventQueue<Event>, node: usize, after_ns: u64, for_ns: u64) {
+    queue.after(DRAIN_NS, Event::Fault(FaultStep::RemoveDisk(node)));
+    for (delay_ns, use_stale) in [(after_ns, true), (after_ns + for_ns, false)] {
+        queue.after(
+            DRAIN_NS + delay_ns,
+            Event::Fault(FaultStep::SwapDisk { node, use_stale }),
+        );
     }
 }

@@ -1,5 +1,4 @@
-//! Membership changes: the operator's requests to add, drain, move and remove nodes, and their
-//! effect on the simulated machines.
+//! The effect of membership changes on the simulated machines.
 //!
 //! Each machine has a zero-based index in the simulation, which can be derived from its node id
 //! (`node_index`). A removed machine can rejoin at the same index, as a new node with an empty
@@ -10,18 +9,21 @@
 
 use std::sync::Arc;
 
-use meridian_core::api::node_requests::{NodeAdd, NodeRequest};
 use meridian_core::catalog::Catalog;
 use meridian_core::ids::NodeId;
 
 use super::Cluster;
-use super::event::Event;
-use super::faults::FaultStep;
-use crate::checkers::find_misplacement;
-use crate::membership_plan::{MachinesByMembership, MembershipChange, draw_membership_change};
-use crate::node::{SimNode, next_node_id, node_index, zone_id};
-use crate::rng::{MS, RandomDraws};
-use crate::violation::CheckerResult;
+use super::event::{Event, FaultStep};
+use super::mirror_move_check::MirrorMoveCheck;
+use crate::checkers::{find_lowered_replica_count, find_mark_under_hold};
+use crate::network::Network;
+use crate::node::{SimNode, node_index};
+use crate::rng::{MS, RandomDraws, SEC};
+use crate::violation::{CheckerResult, Violation};
+
+/// Maximum time for which a machine in a retired zone keeps running before it learns that it was
+/// removed from the cluster.
+const SHUTDOWN_NS_MAX: u64 = 10 * SEC;
 
 impl Cluster {
     /// Records that `node` has adopted the cluster metadata in `catalog`. Updates the set of nodes
@@ -34,11 +36,28 @@ impl Cluster {
             machine.clock.set_members(catalog.nodes.keys().copied());
         }
         if self.latest_catalog.revision < catalog.revision {
-            self.check_moved_mirrors(catalog)?;
+            let (nodes, before, now) = (&self.nodes, &*self.latest_catalog, self.now());
+            MirrorMoveCheck { nodes, before, now }.check_moved_mirrors(catalog)?;
             self.check_replacements(catalog)?;
             self.latest_catalog = Arc::clone(catalog);
         }
         Ok(())
+    }
+
+    /// Checks the change from the newest known catalog to `catalog`.
+    fn check_replacements(&mut self, catalog: &Catalog) -> CheckerResult {
+        let Some(plan) = self.scenario.deaths else {
+            return Ok(());
+        };
+        let before = &self.latest_catalog;
+        let marked = catalog.failures.dead.difference(&before.failures.dead);
+        self.stats.nodes_marked_dead += u64::try_from(marked.count()).unwrap_or(0);
+        let may_shrink = plan.with_member_changes || self.losses.is_removing_dead_node;
+        let lowered = find_lowered_replica_count(before, catalog).filter(|_| !may_shrink);
+        match lowered.or_else(|| find_mark_under_hold(before, catalog)) {
+            Some(message) => Err(Violation::new("replacement", self.queue.now(), message)),
+            None => Ok(()),
+        }
     }
 
     /// Starts and shuts down machines so that they match the list of nodes in the newest cluster
@@ -53,9 +72,15 @@ impl Cluster {
             let id = ids.filter(|id| node_index(*id) == node).max();
             match id {
                 Some(id) if !self.nodes.is_member(node) => self.add_machine(node, id),
-                None if self.nodes.is_member(node) && !self.defer_removal(node) => {
-                    self.remove_machine(node);
+                // A machine of a lost zone is cut off, and learns of its removal late.
+                None if self.nodes.is_member(node) && self.scenario.is_in_lost_zone(node) => {
+                    if self.pending_removal.insert(node) {
+                        let delay_ns = self.rng.between(0, SHUTDOWN_NS_MAX);
+                        self.queue
+                            .after(delay_ns, Event::Fault(FaultStep::ShutDown(node)));
+                    }
                 }
+                None if self.nodes.is_member(node) => self.remove_machine(node),
                 Some(_) | None => {}
             }
         }
@@ -82,72 +107,7 @@ impl Cluster {
             machine.wipe();
         }
         self.observer.record_disk_loss(node);
-        self.reconnect_nodes_without_relay();
-    }
-
-    /// Randomly chooses the operator's next membership request, if one is possible.
-    pub(crate) fn next_membership_request(&mut self) -> Option<NodeRequest> {
-        let catalog = Arc::clone(&self.latest_catalog);
-        let mut nodes = MachinesByMembership::default();
-        for node in 0..self.nodes.len() {
-            let is_draining = catalog.members.draining.contains(&self.nodes.id_of(node));
-            let list = match (self.nodes.is_member(node), is_draining) {
-                (false, _) => &mut nodes.absent,
-                (true, true) => &mut nodes.draining,
-                (true, false) => &mut nodes.active,
-            };
-            list.push(node);
-        }
-        let change = draw_membership_change(&nodes, &mut self.rng)?;
-        let name = |node: usize| {
-            let record = catalog.nodes.get(&self.nodes.id_of(node));
-            record.map(|record| record.name.clone())
-        };
-        Some(match change {
-            MembershipChange::Add(node) => NodeRequest::Add(self.add_node_request(node)),
-            MembershipChange::Drain(node) => NodeRequest::Drain { name: name(node)? },
-            MembershipChange::Resume(node) => NodeRequest::Resume { name: name(node)? },
-            MembershipChange::Remove(node) => NodeRequest::Remove { name: name(node)? },
-            MembershipChange::Move(node) => NodeRequest::Address {
-                name: name(node)?,
-                addr: None,
-                peer_addr: Some(format!("moved-{}:{}", node + 1, catalog.revision)),
-            },
-        })
-    }
-
-    fn add_node_request(&self, node: usize) -> NodeAdd {
-        let greatest = self.latest_catalog.nodes.keys().next_back().copied();
-        let last = greatest.unwrap_or_default();
-        let id = next_node_id(node, last.max(self.latest_catalog.members.last_node));
-        NodeAdd {
-            id: Some(id),
-            name: format!("n{id}"),
-            zone: zone_id(self.scenario.topology.zone_of(node)),
-            addr: format!("n{id}:1"),
-            peer_addr: format!("n{id}:2"),
-        }
-    }
-
-    /// Describes a Raft group or mirror that is still moving to other nodes, or a node that has too
-    /// many or too few replicas. Returns `None` if rebalancing is complete.
-    pub(crate) fn pending_rebalance(&self) -> Option<String> {
-        if !self.scenario.changes_members {
-            return None;
-        }
-        let moving = self.latest_catalog.members.reconfigurations.iter().next();
-        let moving = moving.map(|(group, reconfiguration)| {
-            format!("the membership change of group {group} has not finished: {reconfiguration:?}")
-        });
-        let mut mirrors = self.latest_catalog.members.mirrors.iter();
-        let mirror = mirrors.find_map(|((keyspace, zone), mirror)| {
-            let next = mirror.next.as_ref()?;
-            let from = &mirror.nodes;
-            Some(format!(
-                "the read-only mirror of keyspace {keyspace} in zone {zone} is still moving from nodes {from:?} to nodes {next:?}"
-            ))
-        });
-        let moving = moving.or(mirror);
-        moving.or_else(|| find_misplacement(&self.latest_catalog))
+        let links = self.lasting_cut.take_links_without_relay(&self.nodes);
+        self.for_links(&links, Network::unblock);
     }
 }

@@ -10,16 +10,23 @@ use meridian_core::ids::{KeyspaceId, NodeId, ShardId};
 use meridian_core::store::keys::{MirrorPointerKey, MirrorShardKey, ShardPrefix};
 use meridian_storage::Read as _;
 
-use super::Cluster;
+use super::nodes::Nodes;
 use crate::node::{SimNode, node_index};
 use crate::violation::{CheckerResult, Violation};
 
-impl Cluster {
+pub(super) struct MirrorMoveCheck<'a> {
+    pub(super) nodes: &'a Nodes,
+    /// The newest catalog so far.
+    pub(super) before: &'a Catalog,
+    pub(super) now: u64,
+}
+
+impl MirrorMoveCheck<'_> {
     /// Checks that each mirror that `catalog` assigns to new nodes has its current snapshot on
     /// those nodes. `catalog` must be newer than all cluster metadata seen so far.
     pub(crate) fn check_moved_mirrors(&self, catalog: &Catalog) -> CheckerResult {
         for (key, mirror) in &catalog.members.mirrors {
-            let before = self.latest_catalog.members.mirrors.get(key);
+            let before = self.before.members.mirrors.get(key);
             if let Some(before) = before.filter(|before| before.nodes != mirror.nodes) {
                 self.check_moved_mirror(*key, before, mirror)?;
             }
@@ -89,7 +96,7 @@ impl Cluster {
                      shard {} of the current snapshot (version {current})",
                     shard.0
                 );
-                return Err(Violation::new("mirrors", self.queue.now(), message));
+                return Err(Violation::new("mirrors", self.now, message));
             }
         }
         Ok(())

@@ -9,36 +9,24 @@
 mod aimed_faults;
 pub(crate) mod client_events;
 mod clock_sync;
+mod conditions;
 mod core_outputs;
-mod corruption;
-mod disk_full;
-mod disk_replacement;
 pub(crate) mod event;
 mod event_loop;
 mod faults;
 pub(crate) mod keyspace;
+mod links;
 mod losses;
-mod lost_tail;
 mod membership;
 mod mirror_move_check;
-mod mixed_versions;
-mod node_deaths;
-mod node_loads;
-mod nodes;
-mod operators;
+mod node_disks;
+pub(crate) mod nodes;
 mod partial_partition;
-mod quotas;
 mod reads;
-mod rebuilds;
-mod request_ids;
 pub(crate) mod request_translation;
-mod scripted_faults;
 mod stability;
 mod stale_disks;
-mod wan_faults;
-mod zone_copies;
-mod zone_disk_loss;
-mod zone_retirement;
+mod value_damage;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -48,7 +36,7 @@ use meridian_core::ids::KeyspaceId;
 use meridian_core::{Input, Outputs};
 
 use crate::backup::CompletedBackup;
-use crate::checkers::RunObserver;
+use crate::checkers::{RunObserver, ZoneCopyChecker};
 use crate::client::WorkloadKeys;
 use crate::event_queue::EventQueue;
 use crate::forward_deliveries::ForwardDeliveries;
@@ -73,10 +61,10 @@ pub(crate) struct Cluster {
     pub(crate) nodes: nodes::Nodes,
     pub(crate) network: Network,
     forwards: ForwardDeliveries,
-    pub(crate) wan: wan_faults::WanFaults,
-    zone_copies: zone_copies::ZoneCopyState,
-    pub(crate) deaths: node_deaths::DeathFaults,
-    pub(crate) scrub: rebuilds::ScrubState,
+    pub(crate) wan: links::WanLinks,
+    pub(crate) client_requests: links::ClientLinks,
+    pub(crate) client_responses: links::ClientLinks,
+    zone_copies: ZoneCopyChecker,
     pub(crate) records: Vec<TxnRecord>,
     pub(crate) aimed: aimed_faults::AimedFaults,
     stability: stability::StabilityChecker,
@@ -107,7 +95,7 @@ pub(crate) struct Cluster {
     pub(crate) latest_catalog: Arc<Catalog>,
     synced_revision: u64,
     pub(crate) losses: losses::Losses,
-    pub(crate) stale_disks: stale_disks::StaleDiskState,
+    stale_disks: stale_disks::StaleDiskChecker,
     /// The time at which the current `WrongClocks` fault ends. Until then, some wall clock may be
     /// wrong.
     clocks_wrong_until: u64,
@@ -119,11 +107,10 @@ pub(crate) struct Cluster {
     calls: BTreeMap<(Owner, usize), u32>,
     /// The node and the start number of a tick that the workloads are being told about.
     ticking: Option<(usize, u64)>,
-    pub(crate) operator: operators::OperatorState,
     pub(crate) latest_backup: Option<CompletedBackup>,
-    pub(crate) corruption: corruption::CorruptionFault,
+    pub(crate) damage: value_damage::ValueDamage,
     /// The paused nodes, each with the time at which it resumes.
-    pub(crate) paused: BTreeMap<usize, u64>,
+    paused: BTreeMap<usize, u64>,
     /// The time at which each replicated write reached each zone. Recorded only in runs with
     /// scripted faults.
     pub(crate) arrivals: Option<EffectArrivals>,
@@ -155,13 +142,13 @@ impl Cluster {
             nodes: nodes::Nodes::new(&scenario, streams),
             network: Network::new(&scenario, streams),
             forwards: ForwardDeliveries::default(),
-            zone_copies: zone_copies::ZoneCopyState::new(streams),
-            wan: wan_faults::WanFaults::new(&scenario, streams),
-            deaths: node_deaths::DeathFaults::new(streams),
-            scrub: rebuilds::ScrubState::new(streams),
+            zone_copies: ZoneCopyChecker::default(),
+            client_requests: links::ClientLinks::default(),
+            client_responses: links::ClientLinks::default(),
+            wan: links::WanLinks::new(&scenario, streams),
             records: Vec::new(),
             aimed: aimed_faults::AimedFaults::new(&scenario, streams),
-            stability: stability::StabilityChecker::default(),
+            stability: stability::StabilityChecker::new(&scenario),
             delayed_reads: Vec::new(),
             keys: WorkloadKeys::new(&scenario),
             catalog: sharding_catalog(&scenario),
@@ -181,16 +168,15 @@ impl Cluster {
             latest_catalog: Arc::default(),
             synced_revision: 0,
             losses: losses::Losses::default(),
-            stale_disks: stale_disks::StaleDiskState::default(),
+            stale_disks: stale_disks::StaleDiskChecker::default(),
             clocks_wrong_until: 0,
 
             healed_at_ns: 0,
             lasting_cut: partial_partition::LastingCut::default(),
             calls: BTreeMap::new(),
             ticking: None,
-            operator: operators::OperatorState::new(streams),
 
-            corruption: corruption::CorruptionFault::new(streams),
+            damage: value_damage::ValueDamage::new(streams),
             latest_backup: None,
             paused: BTreeMap::new(),
             arrivals: (!scenario.script.is_empty()).then(EffectArrivals::default),

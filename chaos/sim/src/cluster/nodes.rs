@@ -18,7 +18,7 @@ use crate::scenario::{Scenario, Topology};
 #[derive(Debug)]
 pub(crate) struct Nodes {
     machines: Vec<SimNode>,
-    topology: Topology,
+    pub(super) topology: Topology,
     /// The machines that are not currently members of the cluster.
     pub(crate) absent: BTreeSet<usize>,
     /// The machines whose storage engine currently reports damaged records.

@@ -14,7 +14,7 @@ use meridian_core::ids::ShardId;
 use rand::rngs::SmallRng;
 
 use super::Cluster;
-use crate::network::Network;
+use super::nodes::Nodes;
 use crate::node::{SimNode, node_index};
 use crate::rng::{RandomDraws, RngStreams};
 
@@ -41,48 +41,59 @@ pub(crate) struct LastingCut {
     nodes: Vec<usize>,
 }
 
-impl Cluster {
-    /// Starts the partial partition, if the scenario has one. Must be called after all other faults
-    /// are healed.
-    pub(crate) fn start_partial_partition(&mut self) {
+impl LastingCut {
+    /// Takes the links of the nodes whose last relay has been removed from the cluster. No protocol can reach a node that has no links.
+    pub(super) fn take_links_without_relay(&mut self, nodes: &Nodes) -> DirectedLinks {
+        let is_isolated = |node| self.nodes.contains(&node) && !has_relay(nodes, node);
+        self.links
+            .extract_if(.., |(from, to)| is_isolated(*from) || is_isolated(*to))
+            .collect()
+    }
+}
+
+/// Chooses the links of a partial partition.
+pub(super) struct CutPlanner<'a> {
+    pub(super) cluster: &'a Cluster,
+}
+
+impl CutPlanner<'_> {
+    /// Returns the partial partition of the run, which may be empty. All other faults must be healed.
+    pub(crate) fn draw(&self) -> LastingCut {
         let is_formed = |node| {
-            self.nodes
+            self.cluster
+                .nodes
                 .catalog_of(node)
                 .is_some_and(|own| own.revision > 0)
         };
-        let has_cluster = self.latest_catalog.revision > 0 || self.nodes.members().all(is_formed);
-        if !self.scenario.ends_partitioned || !has_cluster {
-            return;
+        let has_cluster =
+            self.cluster.latest_catalog.revision > 0 || self.cluster.nodes.members().all(is_formed);
+        if !self.cluster.scenario.ends_partitioned || !has_cluster {
+            return LastingCut::default();
         }
 
         match self.choose_zone_link() {
-            Some(links) => {
-                self.for_links(&links, Network::block);
-                self.lasting_cut.links = links;
-            }
+            Some(links) => LastingCut {
+                links,
+                nodes: Vec::new(),
+            },
             None => self.cut_off_nodes(),
-        }
-
-        if self.trace.is_enabled() {
-            let now = self.queue.now();
-            self.trace
-                .record(now, format_args!("stays cut: {:?}", self.lasting_cut.links));
         }
     }
 
     /// Returns the links between two zones, if this run is to cut them. Raising the feature level and
     /// joining need direct links, so neither may be outstanding.
     fn choose_zone_link(&self) -> Option<DirectedLinks> {
-        let mut rng = RngStreams::new(self.scenario.seed).stream("cut-link", 0);
-        let topology = self.scenario.topology;
+        let mut rng = RngStreams::new(self.cluster.scenario.seed).stream("cut-link", 0);
+        let topology = self.cluster.scenario.topology;
         let mut zones: Vec<usize> = (0..usize::from(topology.zones)).collect();
-        zones.retain(|zone| !self.nodes.in_zone(*zone).is_empty());
+        zones.retain(|zone| !self.cluster.nodes.in_zone(*zone).is_empty());
 
-        let members = || self.nodes.members();
+        let members = || self.cluster.nodes.members();
         let knows_all = |node| {
-            self.nodes.catalog_of(node).is_some_and(|catalog| {
+            self.cluster.nodes.catalog_of(node).is_some_and(|catalog| {
                 catalog.revision > 0
-                    && members().all(|other| catalog.nodes.contains_key(&self.nodes.id_of(other)))
+                    && members()
+                        .all(|other| catalog.nodes.contains_key(&self.cluster.nodes.id_of(other)))
             })
         };
         if zones.len() < 3 || !rng.chance(ZONE_LINK_SHARE) || !members().all(knows_all) {
@@ -109,82 +120,68 @@ impl Cluster {
     /// Returns an index into `zones`, and prefers the zone in which the last fault has struck.
     fn pick_cut_zone(&self, zones: &[usize], rng: &mut SmallRng) -> usize {
         let struck = self
+            .cluster
             .aimed
             .last_victim
-            .map(|node| self.scenario.topology.zone_of(node));
+            .map(|node| self.cluster.scenario.topology.zone_of(node));
         let preferred = zones.iter().position(|zone| Some(*zone) == struck);
         preferred.unwrap_or_else(|| rng.index(zones.len()))
     }
 
     /// Cuts one or two nodes off from other zones.
-    fn cut_off_nodes(&mut self) {
-        let mut rng = RngStreams::new(self.scenario.seed).stream("cut-off", 0);
-        let zones = 0..usize::from(self.scenario.topology.zones);
+    fn cut_off_nodes(&self) -> LastingCut {
+        let mut cut = LastingCut::default();
+        let mut rng = RngStreams::new(self.cluster.scenario.seed).stream("cut-off", 0);
+        let zones = 0..usize::from(self.cluster.scenario.topology.zones);
         let mut zones: Vec<usize> = zones
-            .filter(|zone| self.nodes.in_zone(*zone).len() > 1)
+            .filter(|zone| self.cluster.nodes.in_zone(*zone).len() > 1)
             .collect();
         let count = if rng.chance(TWO_NODES_SHARE) { 2 } else { 1 };
         for _ in 0..count.min(zones.len()) {
             let zone = zones.swap_remove(self.pick_cut_zone(&zones, &mut rng));
             let victim = self
+                .cluster
                 .aimed
                 .last_victim
-                .filter(|node| self.nodes.in_zone(zone).contains(node));
+                .filter(|node| self.cluster.nodes.in_zone(zone).contains(node));
             // Leaders gather on one node, and only they replicate to other zones.
             let leader = self.first_shard_leader_in(zone);
             let node = victim
                 .or_else(|| leader.filter(|_| rng.chance(LEADER_SHARE)))
                 .unwrap_or_else(|| {
-                    self.nodes
-                        .pick_in(zone, rng.index(self.nodes.in_zone(zone).len()))
+                    self.cluster
+                        .nodes
+                        .pick_in(zone, rng.index(self.cluster.nodes.in_zone(zone).len()))
                 });
             let links = self.choose_links_to_cut(node, &mut rng);
-            if !self.has_relay(node) {
-                continue;
+            if has_relay(&self.cluster.nodes, node) {
+                cut.links.extend(links);
+                cut.nodes.push(node);
             }
-            self.for_links(&links, Network::block);
-            self.lasting_cut.links.extend(links);
-            self.lasting_cut.nodes.push(node);
         }
+        cut
     }
 
     /// Returns the node of `zone` that leads the first shard, if the zone's nodes know of one.
     fn first_shard_leader_in(&self, zone: usize) -> Option<usize> {
-        let (serving, members) = (self.observer.lineage().serving(), self.nodes.in_zone(zone));
-        let leader_of = |node: &usize| self.nodes.get(*node)?.leader_of(serving, ShardId(0));
+        let (serving, members) = (
+            self.cluster.observer.lineage().serving(),
+            self.cluster.nodes.in_zone(zone),
+        );
+        let leader_of = |node: &usize| {
+            self.cluster
+                .nodes
+                .get(*node)?
+                .leader_of(serving, ShardId(0))
+        };
         let mut leaders = members.iter().filter_map(leader_of).map(node_index);
         leaders.find(|leader| members.contains(leader))
-    }
-
-    /// Returns whether `node` is a member or is joining, and knows another member in its own zone
-    /// that can relay its messages to other zones. The receivers must know that member too.
-    ///
-    /// Other nodes are not guaranteed to stay reachable in a partial partition
-    /// (`docs/internals/membership.md`).
-    fn has_relay(&self, node: usize) -> bool {
-        let catalog = |node| {
-            self.nodes
-                .catalog_of(node)
-                .filter(|found| found.revision > 0)
-        };
-        let knows = |other: usize| match catalog(node) {
-            Some(own) => own.nodes.contains_key(&self.nodes.id_of(other)),
-            None => self.nodes.get(node).is_some_and(SimNode::is_joiner),
-        };
-        let neighbors = self.nodes.in_zone(self.scenario.topology.zone_of(node));
-        let mut neighbors = neighbors.into_iter().filter(|other| *other != node);
-        let is_known_to_all = |other: usize| {
-            let members = self.nodes.members();
-            let mut catalogs = members.filter_map(catalog);
-            catalogs.all(|found| found.nodes.contains_key(&self.nodes.id_of(other)))
-        };
-        neighbors.any(|other| catalog(other).is_some() && knows(other) && is_known_to_all(other))
     }
 
     /// Randomly chooses the links between `node` and other zones to cut: outgoing, incoming or
     /// both.
     fn choose_links_to_cut(&self, node: usize, rng: &mut SmallRng) -> DirectedLinks {
-        let topology = self.scenario.topology;
+        let topology = self.cluster.scenario.topology;
         let zone = topology.zone_of(node);
         let mut others: Vec<usize> = (0..usize::from(topology.zones))
             .filter(|other| *other != zone)
@@ -208,25 +205,25 @@ impl Cluster {
             _ => outgoing.chain(incoming).collect(),
         }
     }
+}
 
-    /// Reconnects the nodes that are cut off and whose last relay has been removed from the cluster. No protocol can
-    /// reach a node that has no links.
-    pub(crate) fn reconnect_nodes_without_relay(&mut self) {
-        for node in self.lasting_cut.nodes.clone() {
-            if self.has_relay(node) {
-                continue;
-            }
-
-            let has_node = |link: &mut (usize, usize)| link.0 == node || link.1 == node;
-            let links: DirectedLinks = self.lasting_cut.links.extract_if(.., has_node).collect();
-            self.for_links(&links, Network::unblock);
-        }
-    }
-
-    /// Heals the partial partition. Returns whether there was one.
-    pub(crate) fn heal_partial_partition(&mut self) -> bool {
-        let links = std::mem::take(&mut self.lasting_cut.links);
-        self.for_links(&links, Network::unblock);
-        !links.is_empty()
-    }
+/// Returns whether `node` is a member or is joining, and knows another member in its own zone
+/// that can relay its messages to other zones. The receivers must know that member too.
+///
+/// Other nodes are not guaranteed to stay reachable in a partial partition
+/// (`docs/internals/membership.md`).
+fn has_relay(nodes: &Nodes, node: usize) -> bool {
+    let catalog = |node| nodes.catalog_of(node).filter(|found| found.revision > 0);
+    let knows = |other: usize| match catalog(node) {
+        Some(own) => own.nodes.contains_key(&nodes.id_of(other)),
+        None => nodes.get(node).is_some_and(SimNode::is_joiner),
+    };
+    let neighbors = nodes.in_zone(nodes.topology.zone_of(node));
+    let mut neighbors = neighbors.into_iter().filter(|other| *other != node);
+    let is_known_to_all = |other: usize| {
+        let members = nodes.members();
+        let mut catalogs = members.filter_map(catalog);
+        catalogs.all(|found| found.nodes.contains_key(&nodes.id_of(other)))
+    };
+    neighbors.any(|other| catalog(other).is_some() && knows(other) && is_known_to_all(other))
 }

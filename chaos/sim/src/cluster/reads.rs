@@ -23,127 +23,97 @@ const COMPARED_SHARE: f64 = 0.1;
 /// A read that waits for the batch of its turn.
 #[derive(Debug)]
 pub(crate) struct DelayedRead {
-    place: (usize, usize),
-    boot: u64,
-    read: ReleasedRead,
+    task: ReadTask,
     /// Whether the key had a version without a TTL when the read was released.
     had_lasting_version: bool,
 }
 
-impl Cluster {
-    pub(crate) fn schedule_read(
-        &mut self,
-        node: usize,
-        core: usize,
-        read: ReleasedRead,
-    ) -> CheckerResult {
-        let Some(machine) = self.nodes.get(node) else {
-            return Ok(());
-        };
-        let boot = machine.boot;
-        if read.pinned.is_some() {
-            let delay_ns = if self.rng.chance(0.8) {
+/// A read that a core has released.
+#[derive(Debug)]
+pub(super) struct ReadTask {
+    pub(super) node: usize,
+    pub(super) boot: u64,
+    pub(super) core: usize,
+    pub(super) read: ReleasedRead,
+}
+
+impl ReadTask {
+    pub(crate) fn schedule(self, cluster: &mut Cluster) -> CheckerResult {
+        let Self {
+            node, boot, core, ..
+        } = self;
+        if self.read.pinned.is_some() {
+            let delay_ns = if cluster.rng.chance(0.8) {
                 20_000
             } else {
-                self.rng.between(0, 3_000_000)
+                cluster.rng.between(0, 3_000_000)
             };
-            let read = Box::new((core, read));
-            self.queue
+            let read = Box::new((core, self.read));
+            cluster
+                .queue
                 .after(delay_ns, Event::ServeRead { node, boot, read });
             return Ok(());
         }
-        if !machine.is_writing(core) || self.rng.chance(0.3) {
-            return self.serve_read(node, boot, core, read);
+        let is_writing = cluster
+            .nodes
+            .get(node)
+            .is_some_and(|machine| machine.is_writing(core));
+        if !is_writing || cluster.rng.chance(0.3) {
+            return self.serve(cluster);
         }
 
         let is_lasting = |one: &Sibling| {
             one.is_live() && one.content.value().is_some() && one.expires_at_ms.is_none()
         };
         let had_lasting_version = self
-            .key_state(node, core, &read)
+            .key_state(cluster)
             .is_some_and(|set| set.siblings().iter().any(is_lasting));
-        self.delayed_reads.push(DelayedRead {
-            place: (node, core),
-            boot,
-            read,
+        cluster.delayed_reads.push(DelayedRead {
+            task: self,
             had_lasting_version,
         });
         Ok(())
     }
 
-    /// Serves the reads that have waited for the batch that a core has just written. One batch can delete a key,
-    /// but cannot also drop its tombstone.
-    pub(crate) fn serve_delayed_reads(&mut self, node: usize, core: usize) -> CheckerResult {
-        let due = self
-            .delayed_reads
-            .extract_if(.., |delayed| delayed.place == (node, core));
-        for delayed in due.collect::<Vec<_>>() {
-            let is_checked =
-                delayed.had_lasting_version && self.nodes.live_cores(node, delayed.boot).is_some();
-            if is_checked
-                && self
-                    .key_state(node, core, &delayed.read)
-                    .is_some_and(|set| set.is_empty())
-            {
-                let message = format!(
-                    "n{} erased a key between admitting and serving {:?}",
-                    node + 1,
-                    delayed.read.query
-                );
-                return Err(Violation::new("read", self.queue.now(), message));
-            }
-            self.serve_read(node, delayed.boot, core, delayed.read)?;
-        }
-        Ok(())
-    }
-
-    pub(crate) fn serve_read(
-        &mut self,
-        node: usize,
-        boot: u64,
-        core: usize,
-        read: ReleasedRead,
-    ) -> CheckerResult {
-        let result = self
+    pub(crate) fn serve(self, cluster: &mut Cluster) -> CheckerResult {
+        let Self {
+            node, boot, core, ..
+        } = self;
+        let result = cluster
             .nodes
             .live_cores(node, boot)
-            .and_then(|_| self.execute(node, core, &read));
+            .and_then(|_| self.execute(cluster));
         match result {
             None => Ok(()),
-            Some(Ok(result)) if read.peer.is_none() => {
-                self.send_response(read.id.0, Ok(Response::Read(result)));
-                self.compare_queries(node, core, read)
+            Some(Ok(result)) if self.read.peer.is_none() => {
+                cluster.send_response(self.read.id, Ok(Response::Read(result)));
+                self.compare_queries(cluster)
             }
             Some(result) => {
                 // The core is in the middle of a step, so it gets the result with its next inputs.
-                let (read, result) = (Box::new(read), Box::new(result));
-                if let Some(machine) = self.nodes.get_mut(node) {
+                let (read, result) = (Box::new(self.read), Box::new(result));
+                if let Some(machine) = cluster.nodes.get_mut(node) {
                     machine.push(core, Input::ReadFinished { read, result });
                 }
-                self.queue.after(0, Event::WakeCore { node, boot, core });
+                cluster.queue.after(0, Event::WakeCore { node, boot, core });
                 Ok(())
             }
         }
     }
 
-    fn execute(
-        &self,
-        node: usize,
-        core: usize,
-        read: &ReleasedRead,
-    ) -> Option<Result<ReadResult, Error>> {
-        let machine = self.nodes.get(node)?;
+    fn execute(&self, cluster: &Cluster) -> Option<Result<ReadResult, Error>> {
+        let machine = cluster.nodes.get(self.node)?;
         let known = machine
             .catalog()
-            .and_then(|catalog| catalog.sharding_of(read.keyspace));
-        let sharding =
-            known.unwrap_or_else(|| Sharding::by_key(self.keyspace().shards_of(read.keyspace)));
-        Some(machine.serve_read(core, read, sharding))
+            .and_then(|catalog| catalog.sharding_of(self.read.keyspace));
+        let sharding = known
+            .unwrap_or_else(|| Sharding::by_key(cluster.keyspace().shards_of(self.read.keyspace)));
+        Some(machine.serve_read(self.core, &self.read, sharding))
     }
 
     /// Returns the versions that a read of one key would return now.
-    fn key_state(&self, node: usize, core: usize, read: &ReleasedRead) -> Option<SiblingSet> {
-        let mut result = self.execute(node, core, read)?.ok()?;
+    fn key_state(&self, cluster: &Cluster) -> Option<SiblingSet> {
+        let mut result = self.execute(cluster)?.ok()?;
         if let ReadResult::Annotated(annotated) = result {
             result = annotated.result;
         }
@@ -157,19 +127,14 @@ impl Cluster {
     }
 
     /// Checks that the queries for a key's metadata and for some of its fields agree with a get of the whole key.
-    fn compare_queries(
-        &mut self,
-        node: usize,
-        core: usize,
-        mut read: ReleasedRead,
-    ) -> CheckerResult {
-        let Query::Get { key } = read.query.clone() else {
+    fn compare_queries(mut self, cluster: &mut Cluster) -> CheckerResult {
+        let Query::Get { key } = self.read.query.clone() else {
             return Ok(());
         };
-        let whole = self
+        let whole = cluster
             .rng
             .chance(COMPARED_SHARE)
-            .then(|| self.key_state(node, core, &read));
+            .then(|| self.key_state(cluster));
         let Some(whole) = whole.flatten().filter(|set| {
             set.map()
                 .is_none_or(|map| map.kind().is_none() && map.extent().is_none())
@@ -179,7 +144,7 @@ impl Cluster {
 
         let mut names: Vec<Bytes> = fields(&whole).into_iter().map(|(name, _)| name).collect();
         names.dedup();
-        names.retain(|_| self.rng.chance(0.5));
+        names.retain(|_| cluster.rng.chance(0.5));
         let selection = FieldSelection::Named(names.clone());
         let queries = [
             (Query::Metadata { key: key.clone() }, Vec::new()),
@@ -193,22 +158,53 @@ impl Cluster {
             ),
         ];
         for (query, names) in queries {
-            read.query = query;
+            self.read.query = query;
             let mut expected = fields(&whole);
             expected.retain(|(name, _)| names.contains(name));
-            if let Some(part) = self.key_state(node, core, &read)
+            if let Some(part) = self.key_state(cluster)
                 && (live_versions(&part) != live_versions(&whole) || fields(&part) != expected)
             {
                 let message = format!(
                     "on n{}, {:?} returned {part:?}, but a get returned {whole:?}",
-                    node + 1,
-                    read.query
+                    self.node + 1,
+                    self.read.query
                 );
-                return Err(Violation::new("read", self.queue.now(), message));
+                return Err(Violation::new("read", cluster.now(), message));
             }
         }
         Ok(())
     }
+}
+
+/// Serves the reads that have waited for the batch that a core has just written. One batch can delete a key,
+/// but cannot also drop its tombstone.
+pub(super) fn serve_delayed_reads(
+    cluster: &mut Cluster,
+    node: usize,
+    core: usize,
+) -> CheckerResult {
+    let due = cluster.delayed_reads.extract_if(.., |delayed| {
+        (delayed.task.node, delayed.task.core) == (node, core)
+    });
+    for delayed in due.collect::<Vec<_>>() {
+        let is_checked = delayed.had_lasting_version
+            && cluster.nodes.live_cores(node, delayed.task.boot).is_some();
+        if is_checked
+            && delayed
+                .task
+                .key_state(cluster)
+                .is_some_and(|set| set.is_empty())
+        {
+            let message = format!(
+                "n{} erased a key between admitting and serving {:?}",
+                node + 1,
+                delayed.task.read.query
+            );
+            return Err(Violation::new("read", cluster.now(), message));
+        }
+        delayed.task.serve(cluster)?;
+    }
+    Ok(())
 }
 
 /// Returns the expiry time of each live version, and whether it is a map.

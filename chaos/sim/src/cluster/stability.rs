@@ -3,27 +3,38 @@
 
 use std::collections::BTreeSet;
 use std::fmt::Arguments;
+use std::ops::Range;
 use std::sync::Arc;
 
 use meridian_core::catalog::Catalog;
 use meridian_core::ids::GroupId;
 
-use super::Cluster;
 use crate::rng::SEC;
+use crate::scenario::Scenario;
 use crate::violation::{CheckerResult, Violation};
 
 /// The state of the checks of a steady run.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct StabilityChecker {
+    /// The time in which nothing may move.
+    rest_ns: Range<u64>,
     catalog: Arc<Catalog>,
     moved: BTreeSet<GroupId>,
 }
 
-impl Cluster {
+impl StabilityChecker {
+    pub(super) fn new(scenario: &Scenario) -> Self {
+        let end_ns = scenario.duration_ns * u64::from(scenario.is_steady);
+        Self {
+            rest_ns: end_ns / 2..end_ns,
+            catalog: Arc::default(),
+            moved: BTreeSet::new(),
+        }
+    }
+
     /// Fails if `change` happens in the second half of a steady run.
-    pub(crate) fn check_settled(&self, change: Arguments<'_>) -> CheckerResult {
-        let now = self.queue.now();
-        if !self.must_be_at_rest() {
+    pub(crate) fn check_settled(&self, now: u64, change: Arguments<'_>) -> CheckerResult {
+        if !self.rest_ns.contains(&now) {
             return Ok(());
         }
 
@@ -34,37 +45,43 @@ impl Cluster {
         Err(Violation::new("stability", now, message))
     }
 
-    const fn must_be_at_rest(&self) -> bool {
-        self.scenario.is_steady
-            && !self.is_healing
-            && self.queue.now() >= self.scenario.duration_ns / 2
-    }
-
     /// Checks that `group` changes its leader at most once in the second half of a steady run. A load that is just
     /// short of justifying a move crosses that threshold by chance sooner or later, but never crosses back.
-    pub(crate) fn check_leader_settled(&mut self, node: usize, group: GroupId) -> CheckerResult {
-        if !self.must_be_at_rest() || self.stability.moved.insert(group) {
+    pub(crate) fn check_leader_settled(
+        &mut self,
+        now: u64,
+        node: usize,
+        group: GroupId,
+    ) -> CheckerResult {
+        if !self.rest_ns.contains(&now) || self.moved.insert(group) {
             return Ok(());
         }
-        self.check_settled(format_args!(
-            "group {group} has changed its leader again, to n{}",
-            node + 1
-        ))
+        self.check_settled(
+            now,
+            format_args!(
+                "group {group} has changed its leader again, to n{}",
+                node + 1
+            ),
+        )
     }
 
     /// Checks that a newer catalog places all replicas as before.
-    pub(crate) fn check_placement_settled(&mut self, catalog: &Arc<Catalog>) -> CheckerResult {
-        if catalog.revision <= self.stability.catalog.revision {
+    pub(crate) fn check_placement_settled(
+        &mut self,
+        now: u64,
+        catalog: &Arc<Catalog>,
+    ) -> CheckerResult {
+        if catalog.revision <= self.catalog.revision {
             return Ok(());
         }
 
-        let before = std::mem::replace(&mut self.stability.catalog, Arc::clone(catalog));
+        let before = std::mem::replace(&mut self.catalog, Arc::clone(catalog));
         if before.keyspaces == catalog.keyspaces && before.nodes == catalog.nodes {
             return Ok(());
         }
-        self.check_settled(format_args!(
-            "catalog revision {} moved replicas",
-            catalog.revision
-        ))
+        self.check_settled(
+            now,
+            format_args!("catalog revision {} moved replicas", catalog.revision),
+        )
     }
 }

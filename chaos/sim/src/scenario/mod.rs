@@ -163,7 +163,7 @@ pub struct Scenario {
     pub has_get_rounds: bool,
     /// Whether bytes in value log files are flipped, on one node at a time.
     pub has_corruption: bool,
-    /// Whether the faults and setting changes of `world::wan_faults` occur.
+    /// Whether the faults and setting changes of `workloads::faults::wan` occur.
     pub has_wan_faults: bool,
     /// The read leases that the operator requests first, once the keyspace is `sync`.
     pub read_leases: ReadLeases,

@@ -5,8 +5,10 @@
 mod backups;
 mod caches;
 mod counters;
+mod faults;
 mod key_value;
 mod locks;
+mod operator;
 pub(crate) mod port;
 mod transactions;
 mod users;
@@ -16,15 +18,29 @@ pub(crate) mod workload;
 use crate::scenario::Scenario;
 use workload::Workload;
 
-/// Returns the workloads of an ordinary run. Each decides from `scenario` whether it does anything.
+/// Returns the workloads of an ordinary run. Each decides from `scenario` whether it does anything. They are asked
+/// for obstacles in this order.
 pub(crate) fn ordinary(scenario: &Scenario) -> Vec<Box<dyn Workload>> {
     vec![
+        Box::new(faults::wan::WanFaults::new(scenario)),
+        Box::new(faults::node_deaths::DeathFaults::new(scenario)),
         Box::new(key_value::KeyValueClients::new(scenario)),
         Box::new(transactions::TransactionClients::new(scenario)),
         Box::new(counters::CounterClients::new(scenario)),
         Box::new(locks::LockClients::new(scenario)),
         Box::new(caches::CacheClients::new(scenario)),
         Box::new(watchers::WatchClients::new(scenario)),
+        Box::new(faults::script::ScriptedFaults),
+        Box::new(operator::Operator::new(scenario)),
+        Box::new(faults::disk_replacement::DiskReplacement),
+        Box::new(faults::upgrades::Upgrades),
+        Box::new(faults::sole_disk_loss::SoleDiskLoss::default()),
+        Box::new(faults::lost_tail::LostTail::default()),
+        Box::new(faults::zone_retirement::ZoneRetirement),
+        Box::new(faults::scrubs::Scrubs::new(scenario)),
+        Box::new(faults::corruption::CorruptionFault::default()),
+        Box::new(faults::quotas::Quota),
+        Box::new(faults::node_loads::NodeLoads),
         Box::new(backups::Backups::new(scenario)),
     ]
 }

@@ -5,7 +5,7 @@ use meridian_core::api::request::Request;
 use crate::cluster::Cluster;
 use crate::cluster::client_events::{CallId, ClientEvent, Owner};
 use crate::cluster::event::Event;
-use crate::rng::MS;
+use crate::rng::{MS, RandomDraws, SEC};
 
 /// Sends the requests of one workload, and sets its timers.
 pub(crate) struct Port<'a> {
@@ -75,6 +75,12 @@ impl Port<'_> {
         self.schedule(call.delay_ns, arrival);
         self.schedule(call.wait_ns, ClientEvent::Outcome(id, Box::new(None)));
         id
+    }
+
+    /// Sends a random node a request whose result is read from the catalog instead of from its response.
+    pub(crate) fn request_setting(&mut self, request: Request) {
+        let node = self.cluster.wan.rng.index(self.cluster.nodes.len());
+        self.send(Call::new(0, node, request, SEC));
     }
 
     fn schedule(&mut self, delay_ns: u64, event: ClientEvent) {

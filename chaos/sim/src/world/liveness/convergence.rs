@@ -10,6 +10,7 @@ use meridian_core::store::keys::{ExpiryKey, ShardPrefix};
 use meridian_storage::Read as _;
 
 use super::{ConvergenceProbe, LivenessStage, LivenessState};
+use crate::checkers::find_misplacement;
 use crate::cluster::Cluster;
 use crate::history::OperationOutcome;
 use crate::node::zone_id;
@@ -19,18 +20,7 @@ impl LivenessState {
     /// Describes why the cluster has not converged, based on the responses to the last round of
     /// status and test requests. Returns `None` if it has converged.
     pub(super) fn check_convergence(&mut self, sim: &mut OrdinarySimulation) -> Option<String> {
-        if let Some(reason) = sim.cluster.pending_replacement().or_else(|| sim.obstacle()) {
-            return Some(reason);
-        }
-        let changes = sim
-            .cluster
-            .pending_alter()
-            .or_else(|| sim.cluster.pending_upgrade());
-        let changes = changes.or_else(|| sim.cluster.pending_retirement());
-
-        let changes = changes.or_else(|| sim.cluster.pending_rebuild());
-        let unfinished = changes.or_else(|| sim.cluster.pending_rebalance());
-        if let Some(reason) = unfinished {
+        if let Some(reason) = sim.obstacle().or_else(|| pending_rebalance(&sim.cluster)) {
             return Some(reason);
         }
         if self.probes.is_empty() {
@@ -238,4 +228,31 @@ fn pending_expiry(cluster: &Cluster) -> Option<String> {
     Some(format!(
         "n{node} still stores values with a TTL, which should all have expired: {first}"
     ))
+}
+
+/// Describes a Raft group or mirror that is still moving to other nodes, or a node that has too
+/// many or too few replicas. Returns `None` if rebalancing is complete.
+fn pending_rebalance(cluster: &Cluster) -> Option<String> {
+    if !cluster.scenario.changes_members {
+        return None;
+    }
+    let moving = cluster
+        .latest_catalog
+        .members
+        .reconfigurations
+        .iter()
+        .next();
+    let moving = moving.map(|(group, reconfiguration)| {
+        format!("the membership change of group {group} has not finished: {reconfiguration:?}")
+    });
+    let mut mirrors = cluster.latest_catalog.members.mirrors.iter();
+    let mirror = mirrors.find_map(|((keyspace, zone), mirror)| {
+            let next = mirror.next.as_ref()?;
+            let from = &mirror.nodes;
+            Some(format!(
+                "the read-only mirror of keyspace {keyspace} in zone {zone} is still moving from nodes {from:?} to nodes {next:?}"
+            ))
+        });
+    let moving = moving.or(mirror);
+    moving.or_else(|| find_misplacement(&cluster.latest_catalog))
 }

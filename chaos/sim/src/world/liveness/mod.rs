@@ -32,6 +32,7 @@ use meridian_core::store::keys::{ShardMetaKey, ShardPrefix};
 
 use crate::cluster::Cluster;
 use crate::cluster::client_events::{CallId, Signal};
+use crate::network::Network;
 use crate::rng::{MS, SEC};
 use crate::simulation::OrdinarySimulation;
 use crate::violation::{CheckerResult, Violation};
@@ -170,7 +171,9 @@ impl LivenessState {
     }
 
     fn next_phase(&mut self, sim: &mut OrdinarySimulation) -> Option<LivenessStage> {
-        if sim.cluster.heal_partial_partition() {
+        let links = std::mem::take(&mut sim.cluster.lasting_cut.links);
+        sim.cluster.for_links(&links, Network::unblock);
+        if !links.is_empty() {
             return Some(LivenessStage::Converging);
         }
         match self.phase {

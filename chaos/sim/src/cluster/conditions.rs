@@ -59,20 +59,6 @@ impl Cluster {
         }
     }
 
-    /// Notifies the cores of a newly started node if its disk is short of space or damaged. They
-    /// initially assume that it is healthy.
-    pub(crate) fn report_initial_condition(&mut self, node: usize) -> CheckerResult {
-        match self.nodes.advertised_condition(node) {
-            NodeCondition::Healthy => Ok(()),
-            condition @ (NodeCondition::DiskTight
-            | NodeCondition::DiskLow
-            | NodeCondition::DiskFull
-            | NodeCondition::Stopping
-            | NodeCondition::Slow
-            | NodeCondition::Damaged) => self.notify_condition(node, node, condition),
-        }
-    }
-
     /// Updates what node `to` knows about the condition of node `from`. Every message carries the
     /// condition of its sender.
     pub(crate) fn receive_condition(&mut self, from: usize, to: usize) -> CheckerResult {
