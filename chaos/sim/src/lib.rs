@@ -31,7 +31,6 @@ pub mod idle;
 pub mod injected_bugs;
 pub mod key_prefixes;
 pub mod keyspace_history;
-mod machines;
 pub mod map_workload;
 pub mod mark_counts;
 pub mod member_workload;

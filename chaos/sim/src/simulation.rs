@@ -1,17 +1,25 @@
 //! Runs workloads on a cluster. A scenario is a script that advances a [`Simulation`], and may send requests of its own.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use meridian_core::api::request::{DriverRequest, Request, Response};
+use meridian_core::catalog::Catalog;
 use meridian_core::error::Error;
 
 use crate::cluster::Cluster;
-use crate::cluster::client_events::{CallId, ClientEvent, Owner, Signal};
-use crate::cluster::event::Event;
+use crate::cluster::client_events::{CallId, ClientEvent, Owner, Route, Signal};
+use crate::cluster::event::{Event, FaultStep};
+use crate::cluster::lost_zones::LostZones;
 use crate::cluster::request_translation::translate;
+use crate::rng::SEC;
+use crate::scenario::Scenario;
+use crate::trace::TraceWriter;
 use crate::violation::{CheckerResult, Violation};
 use crate::workloads::port::Port;
 use crate::workloads::workload::{Workload, WorkloadList};
+
+/// The timeout of the script's requests.
+pub(crate) const REQUEST_TIMEOUT_NS: u64 = 2 * SEC;
 
 pub(crate) struct Simulation<W> {
     pub(crate) cluster: Cluster,
@@ -19,6 +27,9 @@ pub(crate) struct Simulation<W> {
     /// The responses to the script's requests.
     pub(crate) responses: BTreeMap<CallId, Result<Response, Error>>,
 }
+
+/// A simulation in which the script sends all requests.
+pub(crate) type ScriptSimulation = Simulation<()>;
 
 pub(crate) type OrdinarySimulation = Simulation<Vec<Box<dyn Workload>>>;
 
@@ -29,6 +40,25 @@ impl<W: WorkloadList> Simulation<W> {
             workloads,
             responses: BTreeMap::new(),
         }
+    }
+
+    /// Creates a simulation whose script causes all faults, and destroys zones.
+    pub(crate) fn losing_zones(
+        scenario: &Scenario,
+        trace: TraceWriter,
+        lost_zones: LostZones,
+        workloads: W,
+    ) -> Self {
+        let scenario = Scenario {
+            mixed_versions: false,
+            changes_members: false,
+            absent: BTreeSet::new(),
+            retirement: None,
+            ..scenario.clone()
+        };
+        let mut cluster = Cluster::new(scenario, trace);
+        (cluster.lost_zones, cluster.aimed.crashes_left) = (lost_zones, Some(0));
+        Self::new(cluster, workloads)
     }
 
     pub(crate) const fn now(&self) -> u64 {
@@ -73,7 +103,8 @@ impl<W: WorkloadList> Simulation<W> {
                     id,
                     timeout_ns,
                     request,
-                } => self.on_request(node, id, timeout_ns, *request)?,
+                    route,
+                } => self.on_request(node, id, timeout_ns, (*request, route))?,
                 ClientEvent::Outcome(id, outcome) if id.owner() == Owner::SCRIPT => {
                     self.responses.extend(outcome.map(|result| (id, result)));
                 }
@@ -87,8 +118,45 @@ impl<W: WorkloadList> Simulation<W> {
         }
     }
 
-    /// Passes a request of the script directly to the core of `node` that serves it. A node that is down never responds.
+    /// Schedules a power loss of `node`, which then restarts after `down_ns`.
+    pub(crate) fn crash_after(&mut self, delay_ns: u64, node: usize, down_ns: u64) {
+        self.cluster
+            .queue
+            .after(delay_ns, Event::Fault(FaultStep::Crash(node, down_ns)));
+    }
+
+    pub(crate) fn power_on(&mut self, node: usize) {
+        self.cluster.powered_off.remove(&node);
+        let boot = self
+            .cluster
+            .nodes
+            .get(node)
+            .map_or(0, |machine| machine.boot);
+        self.cluster
+            .queue
+            .after(0, Event::Fault(FaultStep::Restart { node, boot }));
+    }
+
+    /// Starts a destroyed machine with an empty disk, as a member of `catalog`.
+    pub(crate) fn rebuild(&mut self, node: usize, catalog: &Catalog) {
+        if let Some(machine) = self.cluster.nodes.get_mut(node) {
+            machine.lose_disk(catalog);
+        }
+        self.cluster.losses.wiped.push(node);
+        self.cluster.observer.record_disk_loss(node);
+        self.power_on(node);
+    }
+
     pub(crate) fn submit(
+        &mut self,
+        node: usize,
+        request: impl Into<DriverRequest>,
+    ) -> Result<CallId, Box<Violation>> {
+        self.submit_within(node, request, REQUEST_TIMEOUT_NS)
+    }
+
+    /// Passes a request of the script directly to the core of `node` that serves it. A node that is down never responds.
+    pub(crate) fn submit_within(
         &mut self,
         node: usize,
         request: impl Into<DriverRequest>,
@@ -98,8 +166,7 @@ impl<W: WorkloadList> Simulation<W> {
         self.cluster
             .note(format_args!("request {id:?} n{}: {request:?}", node + 1));
 
-        let core = self.cluster.core_for_request(node, &request.body);
-        self.cluster.submit(node, core, id, timeout_ns, request)?;
+        self.deliver(node, id, timeout_ns, request)?;
         Ok(id)
     }
 
@@ -122,9 +189,14 @@ impl<W: WorkloadList> Simulation<W> {
         node: usize,
         id: CallId,
         timeout_ns: u64,
-        request: Request,
+        (request, route): (Request, Route),
     ) -> CheckerResult {
-        let translated = translate(&self.cluster, node, id, request);
+        let translated = match route {
+            Route::ByName => translate(&self.cluster, node, id, request),
+            Route::Direct | Route::ToHome => {
+                Some((request.with_forwarding(route == Route::ToHome), None))
+            }
+        };
         let Some((request, target)) =
             translated.filter(|_| !self.cluster.client_requests.is_blocked(node, self.now()))
         else {
@@ -140,6 +212,16 @@ impl<W: WorkloadList> Simulation<W> {
             return Ok(());
         }
 
+        self.deliver(node, id, timeout_ns, request)
+    }
+
+    fn deliver(
+        &mut self,
+        node: usize,
+        id: CallId,
+        timeout_ns: u64,
+        request: DriverRequest,
+    ) -> CheckerResult {
         let zone = crate::node::zone_id(self.cluster.scenario.topology.zone_of(node));
         self.cluster
             .observer

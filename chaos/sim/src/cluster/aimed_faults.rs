@@ -11,7 +11,7 @@ use meridian_core::ids::KeyspaceId;
 use meridian_core::marks::{Mark, MarkSet};
 use rand::rngs::SmallRng;
 
-use super::client_events::{CallId, ClientEvent, Owner, Signal};
+use super::client_events::{CallId, ClientEvent, Owner, Route, Signal};
 use super::event::Event;
 use crate::client::WorkloadKeys;
 use crate::event_queue::EventQueue;
@@ -57,6 +57,8 @@ pub(crate) struct AimedFaults {
     reads: u32,
     /// The node of the strike that has ended the faults.
     pub(crate) last_victim: Option<usize>,
+    /// If set, a strike only crashes its node briefly, and this many may still happen.
+    pub(crate) crashes_left: Option<u32>,
 }
 
 /// The parts of the cluster that a strike uses.
@@ -76,6 +78,7 @@ impl AimedFaults {
             last_senders: BTreeMap::new(),
             reads: 0,
             last_victim: None,
+            crashes_left: None,
         }
     }
 
@@ -88,6 +91,20 @@ impl AimedFaults {
         reached: MarkSet,
     ) -> Vec<(FaultKind, FaultAction)> {
         let now = stage.queue.now();
+        if let Some(left) = &mut self.crashes_left {
+            let is_struck = *left > 0 && self.aim.strike(now, reached).is_some();
+            *left -= u32::from(is_struck);
+            let crash = || {
+                (
+                    FaultKind::Crash,
+                    FaultAction::Crash {
+                        nodes: vec![(node, SEC / 2)],
+                    },
+                )
+            };
+            return is_struck.then(crash).into_iter().collect();
+        }
+
         if reached
             .marks()
             .any(|mark| Frequency::of(mark) != Frequency::Constant)
@@ -170,6 +187,7 @@ impl AimedFaults {
             node,
             id: CallId::new(Owner::NOBODY, 0, self.reads),
             timeout_ns: SEC,
+            route: Route::ByName,
             request: Box::new(Request::Shard(ShardRequest::Read(read))),
         };
         stage.queue.after(0, Event::Client(event));

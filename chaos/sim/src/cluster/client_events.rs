@@ -17,6 +17,17 @@ pub(crate) struct CallId(pub(crate) RequestId);
 /// The response to a request, or `None` for its timeout.
 pub(crate) type Outcome = Option<Result<Response, Error>>;
 
+/// How a request finds its keyspace.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Route {
+    /// The node replaces its keyspace with the one that is named `default` (`request_translation`).
+    ByName,
+    /// It has the id of its keyspace.
+    Direct,
+    /// Likewise, and the node forwards it to the keyspace's home zone.
+    ToHome,
+}
+
 /// Something that every workload is told.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Signal {
@@ -39,6 +50,7 @@ pub(crate) enum ClientEvent {
         id: CallId,
         timeout_ns: u64,
         request: Box<Request>,
+        route: Route,
     },
     Outcome(CallId, Box<Outcome>),
     Signal(Signal),

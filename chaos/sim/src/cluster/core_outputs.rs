@@ -73,8 +73,11 @@ impl Cluster {
         }
         let drops_responses = self.client_responses.is_blocked(node, now);
         for (id, result) in out.replies.drain(..).filter(|_| !drops_responses) {
-            self.observer
-                .check_response(self.queue.now(), id.0, result.as_ref().err())?;
+            self.lost_zones.screen(self.observer.check_response(
+                now,
+                id.0,
+                result.as_ref().err(),
+            ))?;
             self.send_response(id, result);
         }
         for read in out.reads.drain(..) {
@@ -91,7 +94,8 @@ impl Cluster {
         for acked in &acked {
             let (now, topology) = (self.queue.now(), self.scenario.topology);
             let zone_of = |node| zone_id(topology.zone_of(node));
-            self.observer.check_ack(now, node, acked, zone_of)?;
+            self.lost_zones
+                .screen(self.observer.check_ack(now, node, acked, zone_of))?;
         }
         for notice in out.notices.drain(..) {
             self.on_notice(node, &notice)?;
@@ -261,7 +265,15 @@ impl Cluster {
                 | Observation::Durable { .. }
                 | Observation::SyncRead { .. } => {}
             }
-            self.observer.observe(now, node, observation)?;
+            if self.lost_zones.is_active() {
+                self.lost_zones
+                    .checker
+                    .observe(now, node, observation.clone())?;
+            }
+            if self.lost_zones.is_checked(node, &observation) {
+                self.lost_zones
+                    .screen(self.observer.observe(now, node, observation))?;
+            }
         }
         Ok(())
     }
@@ -283,7 +295,8 @@ impl Cluster {
             OperatorNotice::CopyRestarted { .. } => {}
             // Expected in a retired zone: other zones attribute more writes to it than it ever
             // made.
-            OperatorNotice::Damaged { .. } if self.scenario.is_in_lost_zone(node) => {}
+            OperatorNotice::Damaged { .. }
+                if self.scenario.is_in_lost_zone(node) || self.lost_zones.is_lost(node) => {}
             // Its peers may remember a progress that it has lost.
             OperatorNotice::Damaged { detail }
                 if self.losses.node_with_lost_tail == Some(node)
@@ -332,8 +345,10 @@ impl Cluster {
         catalog: &std::sync::Arc<meridian_core::catalog::Catalog>,
     ) -> CheckerResult {
         self.observer.observe_catalog(self.queue.now(), catalog)?;
-        self.zone_copies
-            .observe_catalog(self.queue.now(), catalog, &node_disks(&self.nodes))?;
+        let copies =
+            self.zone_copies
+                .observe_catalog(self.queue.now(), catalog, &node_disks(&self.nodes));
+        self.lost_zones.screen(copies)?;
         self.stability
             .check_placement_settled(self.queue.now(), catalog)?;
         self.keys.shards = self.keyspace().shards();

@@ -105,6 +105,8 @@ pub(crate) enum FaultStep {
         /// How many times the node had started when it crashed.
         boot: u64,
     },
+    /// Crashes this node, which restarts after so many nanoseconds.
+    Crash(usize, u64),
     /// Returns this node's disk to normal speed.
     EndSlowDisk(usize),
     /// Sets the free-space condition of this node's disk, which may be better or worse than before.
@@ -168,6 +170,7 @@ impl Event {
                 id,
                 timeout_ns,
                 request,
+                ..
             }) => {
                 let (node, text) = (node + 1, trace.format_payload(request));
                 trace.record(

@@ -237,7 +237,7 @@ impl Cluster {
             machine.set_link_delays(&delays);
             machine
                 .disk
-                .hold_background_reads(machine.disk_slowdown > 1);
+                .hold_background_reads(machine.disk_slowdown > 1 || self.lost_zones.is_active());
         }
         for core in 0..self.nodes.live_cores(node, boot).unwrap_or(0) {
             self.push_input(node, core, Input::Tick)?;
@@ -310,7 +310,8 @@ impl Cluster {
         serve_delayed_reads(self, node, core)?;
         self.route_outputs(node, core)?;
         if self.zone_copies.is_active() {
-            self.zone_copies.check(now, &node_disks(&self.nodes))?;
+            self.lost_zones
+                .screen(self.zone_copies.check(now, &node_disks(&self.nodes)))?;
         }
         if self.schedule_next(node, core, next) {
             self.drive_core(node, core)

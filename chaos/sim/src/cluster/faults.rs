@@ -239,6 +239,7 @@ impl Cluster {
                 self.swap_disk(node, use_stale);
             }
             FaultStep::RemoveDisk(_) | FaultStep::SwapDisk { .. } => {}
+            FaultStep::Crash(node, down_ns) => self.crash(node, down_ns),
             FaultStep::ShutDown(node) => self.remove_machine(node),
             FaultStep::EndSlowDisk(node) => {
                 if let Some(machine) = self.nodes.get_mut(node) {

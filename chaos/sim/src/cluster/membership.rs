@@ -29,13 +29,16 @@ impl Cluster {
     /// Records that `node` has adopted the cluster metadata in `catalog`. Updates the set of nodes
     /// that it compares clocks with, and the newest catalog that the simulator knows.
     pub(crate) fn track_catalog(&mut self, node: usize, catalog: &Arc<Catalog>) -> CheckerResult {
-        if !self.scenario.changes_members {
+        if self.lost_zones.is_active() {
+            self.lost_zones.observe_catalog(node, catalog);
+        } else if !self.scenario.changes_members {
             return Ok(());
         }
+
         if let Some(machine) = self.nodes.get_mut(node) {
             machine.clock.set_members(catalog.nodes.keys().copied());
         }
-        if self.latest_catalog.revision < catalog.revision {
+        if self.scenario.changes_members && self.latest_catalog.revision < catalog.revision {
             let (nodes, before, now) = (&self.nodes, &*self.latest_catalog, self.now());
             MirrorMoveCheck { nodes, before, now }.check_moved_mirrors(catalog)?;
             self.check_replacements(catalog)?;

@@ -17,6 +17,7 @@ mod faults;
 pub(crate) mod keyspace;
 mod links;
 mod losses;
+pub(crate) mod lost_zones;
 mod membership;
 mod mirror_move_check;
 mod node_disks;
@@ -95,6 +96,7 @@ pub(crate) struct Cluster {
     pub(crate) latest_catalog: Arc<Catalog>,
     synced_revision: u64,
     pub(crate) losses: losses::Losses,
+    pub(crate) lost_zones: lost_zones::LostZones,
     stale_disks: stale_disks::StaleDiskChecker,
     /// The time at which the current `WrongClocks` fault ends. Until then, some wall clock may be
     /// wrong.
@@ -132,7 +134,7 @@ fn sharding_catalog(scenario: &Scenario) -> Catalog {
 }
 
 impl Cluster {
-    /// Creates the simulated cluster, network and clients for `scenario`, in their state before the
+    /// Creates the simulated machines and network for `scenario`, in their state before the
     /// first event.
     pub(crate) fn new(scenario: Scenario, trace: TraceWriter) -> Self {
         let streams = RngStreams::new(scenario.seed);
@@ -168,6 +170,7 @@ impl Cluster {
             latest_catalog: Arc::default(),
             synced_revision: 0,
             losses: losses::Losses::default(),
+            lost_zones: lost_zones::LostZones::default(),
             stale_disks: stale_disks::StaleDiskChecker::default(),
             clocks_wrong_until: 0,
 

@@ -48,6 +48,11 @@ impl Nodes {
         self.get(node).is_some_and(SimNode::is_up)
     }
 
+    /// Returns how often `node` has started, if it is running.
+    pub(crate) fn boot_of(&self, node: usize) -> Option<u64> {
+        Some(self.get(node).filter(|machine| machine.is_up())?.boot)
+    }
+
     /// Returns the members of `zone`.
     pub(crate) fn in_zone(&self, zone: usize) -> Vec<usize> {
         let nodes = self.topology.nodes_of(zone);

@@ -4,8 +4,6 @@
 //! random moment, the other zones are destroyed, or cut off so that they continue on their own. An
 //! operator then recovers the cluster (`operator`), while survivors crash in each step and the lost
 //! zones may return. `verdict` compares the final state with the clients' results.
-//!
-//! This is separate from `world`, whose checkers assume that no acknowledged write is ever lost.
 
 mod counts;
 mod operator;
@@ -21,22 +19,21 @@ use meridian_core::api::request::{
     AlterAction, DriverRequest, KeyspaceAlter, KeyspaceCreate, Request, Response,
 };
 use meridian_core::catalog::{AckRequirement, Catalog, Mode, Policy};
-use meridian_core::ids::RequestId;
 use meridian_core::store::keys::MirrorPointerKey;
 use meridian_storage::Read as _;
 use rand::rngs::SmallRng;
 
 pub use counts::RecoveryCounts;
 
-use crate::checkers::QuorumRecoveryChecker;
-use crate::history::OperationHistory;
-use crate::machines::{Machines, REQUEST_TIMEOUT_NS};
+use crate::cluster::client_events::CallId;
+use crate::cluster::lost_zones::{LostZones, OmittedCheck};
 use crate::network::Network;
 use crate::node::zone_id;
 use crate::operator_plan::draw_policy_change;
 use crate::rng::{MS, RandomDraws, RngStreams, SEC};
-use crate::run_result::{RunResult, RunStats};
+use crate::run_result::RunResult;
 use crate::scenario::Scenario;
+use crate::simulation::{REQUEST_TIMEOUT_NS, ScriptSimulation};
 use crate::trace::TraceWriter;
 use crate::violation::{CheckerResult, Violation};
 use workload::{ACK_ALL, ALTERED, ASYNC, MIRRORED, Workload};
@@ -47,11 +44,18 @@ const STEP_NS: u64 = 15 * MS;
 /// The time within which each stage of a run must finish.
 const STAGE_NS_MAX: u64 = 90 * SEC;
 
+const OMITTED_CHECKS: &[OmittedCheck] = &[
+    // The run destroys most zones, which have copies of their own.
+    "copies",
+    // An acknowledgment may name an entry that only a lost node has applied. `verdict` checks which writes survive.
+    "zones",
+];
+
 /// The state of a run.
 struct Disaster<'a> {
     scenario: &'a Scenario,
     rng: SmallRng,
-    machines: Machines,
+    sim: ScriptSimulation,
     workload: Workload,
     lost_zones: BTreeSet<usize>,
     /// A node of a surviving zone that is destroyed too, and later restarts with an empty disk.
@@ -85,22 +89,9 @@ pub fn run(scenario: &Scenario, trace: TraceWriter) -> RunResult {
             info + u64::from(!write.is_acknowledged),
         )
     });
-    RunResult {
-        stats: RunStats {
-            ok,
-            info,
-            recoveries: disaster.counts,
-            simulated_ns: disaster.machines.now(),
-            marks: disaster.machines.aim.strikes(),
-            ..RunStats::default()
-        },
-        history: OperationHistory::default(),
-        records: Vec::new(),
-        promoted: None,
-        violation,
-        trace: disaster.machines.trace,
-        arrivals: None,
-    }
+    let mut result = disaster.sim.cluster.into_result(violation);
+    (result.stats.ok, result.stats.info, result.stats.recoveries) = (ok, info, disaster.counts);
+    result
 }
 
 impl<'a> Disaster<'a> {
@@ -116,10 +107,15 @@ impl<'a> Disaster<'a> {
             .collect();
         let lost_node = (topology.nodes_per_zone >= 3 && rng.chance(0.3))
             .then(|| survivors.remove(rng.index(survivors.len())));
-        let checker = QuorumRecoveryChecker::new(survivors.iter().copied().collect());
+
         Self {
             scenario,
-            machines: Machines::new(scenario, checker, trace),
+            sim: ScriptSimulation::losing_zones(
+                scenario,
+                trace,
+                LostZones::new(&survivors, OMITTED_CHECKS).with_second_history(),
+                (),
+            ),
             workload: Workload::new(streams.stream("disaster.clients", 0)),
             crashes_left: rng.between(0, 7),
             rng,
@@ -137,14 +133,15 @@ impl<'a> Disaster<'a> {
     }
 
     fn run(&mut self) -> CheckerResult {
+        self.sim.start()?;
         self.create_keyspaces()?;
         self.has_load = true;
         self.run_with_faults()?;
         self.lose_zones()?;
-        self.machines.strikes_left = 4 * u32::from(self.scenario.faults.is_aimed);
+        self.sim.cluster.aimed.crashes_left = Some(4);
         let plan = self.recover()?;
         self.repair_keyspaces()?;
-        self.machines.strikes_left = 0;
+        self.sim.cluster.aimed.crashes_left = Some(0);
         self.wait(3 * SEC)?;
         self.has_load = false;
         self.wait(REQUEST_TIMEOUT_NS)?;
@@ -209,7 +206,12 @@ impl<'a> Disaster<'a> {
             .is_some_and(|keyspace| {
                 let pointer = MirrorPointerKey::encode(keyspace.id);
                 let has_snapshot = |zone: &meridian_causal::ZoneId| {
-                    let mut nodes = self.machines.nodes.iter().filter(|node| node.zone == *zone);
+                    let mut nodes = self
+                        .sim
+                        .cluster
+                        .nodes
+                        .iter()
+                        .filter(|node| node.zone == *zone);
                     nodes.any(|node| {
                         node.disk
                             .engine()
@@ -247,7 +249,7 @@ impl<'a> Disaster<'a> {
     fn run_with_faults(&mut self) -> CheckerResult {
         for _ in 0..self.rng.between(1, 5) {
             let (node, for_ns) = (
-                self.rng.index(self.machines.nodes.len()),
+                self.rng.index(self.sim.cluster.nodes.len()),
                 self.rng.between(100, 2_500) * MS,
             );
             let is_partition = self.rng.chance(0.3);
@@ -255,7 +257,7 @@ impl<'a> Disaster<'a> {
                 self.change_links(Network::block);
             } else if self.rng.chance(0.6) {
                 let down_ns = self.rng.between(10, 3_000) * MS;
-                self.machines.crash_after(0, node, down_ns);
+                self.sim.crash_after(0, node, down_ns);
             }
             self.wait(for_ns)?;
             if is_partition {
@@ -270,7 +272,7 @@ impl<'a> Disaster<'a> {
             let change =
                 draw_policy_change(topology, has_witness, &Policy::default(), &mut self.rng);
             let node = self.rng.index(topology.nodes());
-            self.machines.submit(
+            self.sim.submit(
                 node,
                 self.alter_request(node, ALTERED, AlterAction::Change(change)),
             )?;
@@ -281,22 +283,22 @@ impl<'a> Disaster<'a> {
 
     /// Cuts off the lost zones. They are destroyed, or keep serving and change their catalog.
     fn lose_zones(&mut self) -> CheckerResult {
-        self.machines.note(format_args!(
+        self.sim.cluster.note(format_args!(
             "disaster: zones {:?} and node {:?}",
             self.lost_zones, self.lost_node
         ));
         self.change_links(Network::block);
-        (self.is_cut, self.isolated_since) = (true, self.machines.now());
+        (self.is_cut, self.isolated_since) = (true, self.sim.now());
         self.lost_node
             .into_iter()
-            .for_each(|node| self.machines.power_off(node));
+            .for_each(|node| self.sim.cluster.power_off(node));
         if self.rng.chance(0.4) {
             self.power_off_lost_zones();
             return Ok(());
         }
         self.wait(3 * SEC)?;
         for node in self.nodes_of_lost_zones().into_iter().take(1) {
-            self.machines
+            self.sim
                 .submit(node, Self::create_request("late", &Policy::default()))?;
             let change = draw_policy_change(
                 self.scenario.data_topology(),
@@ -304,7 +306,7 @@ impl<'a> Disaster<'a> {
                 &Policy::default(),
                 &mut self.rng,
             );
-            self.machines.submit(
+            self.sim.submit(
                 node,
                 self.alter_request(node, ALTERED, AlterAction::Change(change)),
             )?;
@@ -315,7 +317,7 @@ impl<'a> Disaster<'a> {
     fn power_off_lost_zones(&mut self) {
         self.nodes_of_lost_zones()
             .into_iter()
-            .for_each(|node| self.machines.power_off(node));
+            .for_each(|node| self.sim.cluster.power_off(node));
     }
 
     fn nodes_of_lost_zones(&self) -> Vec<usize> {
@@ -329,8 +331,8 @@ impl<'a> Disaster<'a> {
     fn change_links(&mut self, change: fn(&mut Network, usize, usize)) {
         for lost in self.nodes_of_lost_zones() {
             for other in self.survivors.iter().chain(&self.lost_node) {
-                change(&mut self.machines.network, lost, *other);
-                change(&mut self.machines.network, *other, lost);
+                change(&mut self.sim.cluster.network, lost, *other);
+                change(&mut self.sim.cluster.network, *other, lost);
             }
         }
     }
@@ -346,7 +348,7 @@ impl<'a> Disaster<'a> {
 
     /// Returns the newest catalog of a survivor.
     fn newest_catalog(&self) -> Arc<Catalog> {
-        self.machines.newest_catalog(&self.survivors)
+        self.sim.cluster.lost_zones.newest_catalog()
     }
 
     fn pick_survivor(&mut self) -> usize {
@@ -354,26 +356,22 @@ impl<'a> Disaster<'a> {
     }
 
     /// Advances the time by one step. The responses to the `awaited` requests are kept.
-    fn step(&mut self, awaited: &[RequestId]) -> CheckerResult {
-        if self
-            .return_at
-            .take_if(|at| *at <= self.machines.now())
-            .is_some()
-        {
-            self.machines.note(format_args!("the lost zones return"));
+    fn step(&mut self, awaited: &[CallId]) -> CheckerResult {
+        if self.return_at.take_if(|at| *at <= self.sim.now()).is_some() {
+            self.sim.cluster.note(format_args!("the lost zones return"));
             self.change_links(Network::unblock);
             self.nodes_of_lost_zones()
                 .into_iter()
-                .for_each(|node| self.machines.power_on(node));
+                .for_each(|node| self.sim.power_on(node));
             self.is_cut = false;
             self.counts.returns += 1;
         }
         if self.has_load {
-            self.workload.submit(&mut self.machines)?;
+            self.workload.submit(&mut self.sim)?;
         }
-        self.machines.run_for(STEP_NS)?;
+        self.sim.run_for(STEP_NS)?;
         self.workload
-            .collect(&mut self.machines, |id| awaited.contains(&id));
+            .collect(&mut self.sim, |id| awaited.contains(&id));
         Ok(())
     }
 
@@ -387,27 +385,27 @@ impl<'a> Disaster<'a> {
         node: usize,
         requests: Vec<impl Into<DriverRequest>>,
     ) -> Result<Vec<Result<Response, Error>>, Box<Violation>> {
-        let ids: Vec<RequestId> = requests
+        let ids: Vec<CallId> = requests
             .into_iter()
-            .map(|request| self.machines.submit(node, request))
+            .map(|request| self.sim.submit(node, request))
             .collect::<Result<_, _>>()?;
         let (boot, deadline) = (
-            self.machines.boot(node),
-            self.machines.now() + REQUEST_TIMEOUT_NS,
+            self.sim.cluster.nodes.boot_of(node),
+            self.sim.now() + REQUEST_TIMEOUT_NS,
         );
         let is_pending =
-            |responses: &BTreeMap<RequestId, _>| ids.iter().any(|id| !responses.contains_key(id));
-        while is_pending(&self.machines.responses)
-            && self.machines.now() < deadline
+            |responses: &BTreeMap<CallId, _>| ids.iter().any(|id| !responses.contains_key(id));
+        while is_pending(&self.sim.responses)
+            && self.sim.now() < deadline
             && boot.is_some()
-            && self.machines.boot(node) == boot
+            && self.sim.cluster.nodes.boot_of(node) == boot
         {
             self.step(&ids)?;
         }
         Ok(ids
             .iter()
             .map(|id| {
-                self.machines
+                self.sim
                     .responses
                     .remove(id)
                     .unwrap_or(Err(Error::NoQuorum))
@@ -432,19 +430,20 @@ impl<'a> Disaster<'a> {
         what: &str,
         mut attempt: impl FnMut(&mut Self, usize) -> Result<Result<T, String>, Box<Violation>>,
     ) -> Result<T, Box<Violation>> {
-        let deadline = self.machines.now() + STAGE_NS_MAX;
+        let deadline = self.sim.now() + STAGE_NS_MAX;
         loop {
             let node = self.pick_survivor();
             let obstacle = match attempt(self, node)? {
                 Ok(value) => return Ok(value),
                 Err(obstacle) => obstacle,
             };
-            self.machines
+            self.sim
+                .cluster
                 .note(format_args!("unfinished: {what}: {obstacle}"));
-            if self.machines.now() > deadline {
+            if self.sim.now() > deadline {
                 let violation = Violation::new(
                     "liveness",
-                    self.machines.now(),
+                    self.sim.now(),
                     format!("{what} does not finish: {obstacle}"),
                 );
                 return Err(violation.with_details(vec![format!("{:?}", self.newest_catalog())]));

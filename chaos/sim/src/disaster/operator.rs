@@ -34,7 +34,7 @@ impl Disaster<'_> {
             planned.extend(plan.keyspaces);
             if std::mem::take(&mut returns) {
                 let delay_ms = if run.rng.chance(0.3) { 300 } else { 8_000 };
-                run.return_at = Some(run.machines.now() + run.rng.between(0, delay_ms) * MS);
+                run.return_at = Some(run.sim.now() + run.rng.between(0, delay_ms) * MS);
             }
             run.counts.runs += 1;
             run.run_command(node, Some(plan.id))
@@ -74,7 +74,7 @@ impl Disaster<'_> {
                 "the repeated report lists the keyspace {} as unaffected",
                 outlook.name
             );
-            Err(Violation::new("report", self.machines.now(), message))
+            Err(Violation::new("report", self.sim.now(), message))
         })
     }
 
@@ -84,7 +84,12 @@ impl Disaster<'_> {
         node: usize,
         accepted_plan: Option<String>,
     ) -> Result<Result<RecoveryPlan, String>, Box<Violation>> {
-        let Some((boot, catalog)) = self.machines.boot(node).zip(self.machines.catalog(node))
+        let Some((boot, catalog)) = self
+            .sim
+            .cluster
+            .nodes
+            .boot_of(node)
+            .zip(self.sim.cluster.nodes.catalog_of(node))
         else {
             return Ok(Err("the node is down".to_owned()));
         };
@@ -121,7 +126,7 @@ impl Disaster<'_> {
                 .iter()
                 .map(|request| Request::Local(LocalRequest::Recovery(Box::new(request.clone()))));
             let results = self.call_all(node, wrapped.collect())?;
-            if self.machines.boot(node) != Some(boot) {
+            if self.sim.cluster.nodes.boot_of(node) != Some(boot) {
                 return Ok(Err("the node has crashed".to_owned()));
             }
             for (request, result) in requests.iter().zip(results) {
@@ -157,7 +162,7 @@ impl Disaster<'_> {
         };
         // Until every survivor has the fence, lost zones that have returned are ordinary members.
         if step <= 2 && has_started && !self.is_cut {
-            self.isolated_since = self.machines.now();
+            self.isolated_since = self.sim.now();
         }
         let chance = [0.03, 0.25, 0.4, 0.1].get(step).copied().unwrap_or(0.0);
         if self.crash_survivor(chance)
@@ -183,7 +188,7 @@ impl Disaster<'_> {
             self.rng.between(0, delay_max_ns),
             self.rng.between(MS, SEC),
         );
-        self.machines.crash_after(delay_ns, node, down_ns);
+        self.sim.crash_after(delay_ns, node, down_ns);
         true
     }
 
@@ -191,12 +196,7 @@ impl Disaster<'_> {
     pub(super) fn repair_keyspaces(&mut self) -> CheckerResult {
         if let Some(node) = self.lost_node {
             let catalog = self.newest_catalog();
-            self.machines
-                .nodes
-                .get_mut(node)
-                .into_iter()
-                .for_each(|machine| machine.lose_disk(&catalog));
-            self.machines.power_on(node);
+            self.sim.rebuild(node, &catalog);
         }
         self.retry("the retirement of the lost zones", |run, node| {
             run.crash_survivor(0.05);

@@ -50,11 +50,15 @@ impl Disaster<'_> {
         }
         self.create_keyspace("new", &Policy::default())?;
         self.check_fencing_token()?;
-        self.machines.checker.check_ids(self.machines.now())
+        self.sim
+            .cluster
+            .lost_zones
+            .checker
+            .check_ids(self.sim.now())
     }
 
     fn fail(&self, check: &'static str, message: String) -> CheckerResult {
-        Err(Violation::new(check, self.machines.now(), message))
+        Err(Violation::new(check, self.sim.now(), message))
     }
 
     fn writes_to<'w>(&'w self, keyspace: &'w Keyspace) -> impl Iterator<Item = &'w SubmittedWrite> {
@@ -84,7 +88,12 @@ impl Disaster<'_> {
             ACK_ALL | MAJORITY => {
                 write.is_acknowledged
                     && (write.keyspace == ACK_ALL
-                        || self.machines.checker.was_in_surviving_log(key))
+                        || self
+                            .sim
+                            .cluster
+                            .lost_zones
+                            .checker
+                            .was_in_surviving_log(key))
             }
             MIRRORED => write.is_acknowledged && outlook.state == KeyspaceState::Unaffected,
             _ => false,
@@ -184,7 +193,8 @@ impl Disaster<'_> {
         let mut results = BTreeSet::new();
         for node in self.survivors.clone() {
             if self
-                .machines
+                .sim
+                .cluster
                 .nodes
                 .get(node)
                 .is_some_and(|machine| keyspace.policy.zones.contains(&machine.zone))
@@ -224,7 +234,7 @@ impl Disaster<'_> {
                     query,
                     session: None,
                 });
-                let result = self.call(node, routed(&self.machines, node, keyspace, read))?;
+                let result = self.call(node, routed(&self.sim, node, keyspace, read))?;
                 let Ok(Response::Read(ReadResult::Page { keys, more })) = result else {
                     return Ok(Err(format!("a scan returned {result:?}")));
                 };
@@ -259,7 +269,7 @@ impl Disaster<'_> {
         });
         let is_served = self.retry("a session read", |run, node| {
             Ok(
-                match run.call(node, routed(&run.machines, node, keyspace, read.clone()))? {
+                match run.call(node, routed(&run.sim, node, keyspace, read.clone()))? {
                     Ok(_) => Ok(true),
                     Err(Error::SessionLost) => Ok(false),
                     Err(error) => Err(error.to_string()),
@@ -280,7 +290,8 @@ impl Disaster<'_> {
                 return Ok(Err("no survivor is running".to_owned()));
             };
             let zone = run
-                .machines
+                .sim
+                .cluster
                 .nodes
                 .get(node)
                 .map(|machine| keyspace.policy.serving_zone(machine.zone));
@@ -288,9 +299,9 @@ impl Disaster<'_> {
                 node,
                 run.alter_request(node, MAJORITY, AlterAction::FreeLeases { zone }),
             )?;
-            let request = run.workload.lock_request(&run.machines, node, keyspace.id);
+            let request = run.workload.lock_request(&run.sim, node, keyspace.id);
             Ok(
-                match run.call(node, routed(&run.machines, node, keyspace, request))? {
+                match run.call(node, routed(&run.sim, node, keyspace, request))? {
                     Ok(Response::LeaseHeld(grant)) => Ok(grant.lease.token),
                     other => Err(format!("{other:?} after {unlocked:?}")),
                 },

@@ -9,11 +9,12 @@ use meridian_core::api::request::{DriverRequest, Request, Response, ShardRequest
 use meridian_core::api::transaction::{Transaction, TransactionAction};
 use meridian_core::api::write::WriteIntent;
 use meridian_core::catalog::{Keyspace, Mode};
-use meridian_core::ids::{KeyspaceId, RequestId};
+use meridian_core::ids::KeyspaceId;
 use rand::rngs::SmallRng;
 
-use crate::machines::Machines;
+use crate::cluster::client_events::CallId;
 use crate::rng::RandomDraws;
+use crate::simulation::ScriptSimulation;
 use crate::violation::CheckerResult;
 
 /// A `sync` keyspace with `--ack majority`, which also has the transactions and the lock.
@@ -48,19 +49,19 @@ pub(super) struct SubmittedWrite {
 pub(super) struct Workload {
     rng: SmallRng,
     op_ids: u128,
-    pub(super) writes: BTreeMap<RequestId, SubmittedWrite>,
+    pub(super) writes: BTreeMap<CallId, SubmittedWrite>,
     /// The highest fencing token that a client has received.
     pub(super) last_token: u64,
 }
 
 /// Returns `request` in the form in which `node` accepts it for `keyspace`.
 pub(super) fn routed(
-    machines: &Machines,
+    sim: &ScriptSimulation,
     node: usize,
     keyspace: &Keyspace,
     request: Request,
 ) -> DriverRequest {
-    let zone = machines.nodes.get(node).map(|machine| machine.zone);
+    let zone = sim.cluster.nodes.get(node).map(|machine| machine.zone);
     request.with_forwarding(keyspace.policy.mode == Mode::Snapshot && keyspace.policy.home != zone)
 }
 
@@ -74,12 +75,13 @@ impl Workload {
         }
     }
 
-    fn next_op_id(&mut self, machines: &Machines, node: usize) -> OpId {
+    fn next_op_id(&mut self, sim: &ScriptSimulation, node: usize) -> OpId {
         self.op_ids += 1;
-        let stamp_ms = machines
+        let stamp_ms = sim
+            .cluster
             .nodes
             .get(node)
-            .map_or(0, |machine| machine.clock.stamp_ms(machines.now()));
+            .map_or(0, |machine| machine.clock.stamp_ms(sim.now()));
         OpId {
             stamp_ms,
             id: self.op_ids,
@@ -89,11 +91,11 @@ impl Workload {
     /// Returns a request for the lock, which its holder never releases.
     pub(super) fn lock_request(
         &mut self,
-        machines: &Machines,
+        sim: &ScriptSimulation,
         node: usize,
         keyspace: KeyspaceId,
     ) -> Request {
-        let op_id = self.next_op_id(machines, node);
+        let op_id = self.next_op_id(sim, node);
         Request::Shard(ShardRequest::LeaseAcquire(LeaseAcquire {
             keyspace,
             name: Bytes::from_static(b"lock"),
@@ -104,23 +106,23 @@ impl Workload {
     }
 
     /// Submits a random request to a random node.
-    pub(super) fn submit(&mut self, machines: &mut Machines) -> CheckerResult {
+    pub(super) fn submit(&mut self, sim: &mut ScriptSimulation) -> CheckerResult {
         let (node, choice) = (
-            self.rng.index(machines.nodes.len()),
+            self.rng.index(sim.cluster.nodes.len()),
             self.rng.index(KEYSPACES.len() + 3),
         );
         let name = KEYSPACES.get(choice).copied().unwrap_or(MAJORITY);
-        let catalog = machines.catalog(node).unwrap_or_default();
+        let catalog = sim.cluster.nodes.catalog_of(node).unwrap_or_default();
         let Some(keyspace) = catalog.keyspace_named(name) else {
             return Ok(());
         };
         if choice == KEYSPACES.len() {
-            let request = self.lock_request(machines, node, keyspace.id);
-            return machines
-                .submit(node, routed(machines, node, keyspace, request))
+            let request = self.lock_request(sim, node, keyspace.id);
+            return sim
+                .submit(node, routed(sim, node, keyspace, request))
                 .map(drop);
         }
-        let op_id = self.next_op_id(machines, node);
+        let op_id = self.next_op_id(sim, node);
         let key = |suffix: &str| Bytes::from(format!("{}{suffix}", op_id.id));
         let (content, intent) = (
             Content::Value(Bytes::from_static(b"value")),
@@ -155,8 +157,8 @@ impl Workload {
                 }),
             )
         };
-        let id = machines.submit(node, routed(machines, node, keyspace, request))?;
-        let (at_ns, is_sync) = (machines.now(), keyspace.policy.mode == Mode::Sync);
+        let id = sim.submit(node, routed(sim, node, keyspace, request))?;
+        let (at_ns, is_sync) = (sim.now(), keyspace.policy.mode == Mode::Sync);
         self.writes.insert(
             id,
             SubmittedWrite {
@@ -176,10 +178,10 @@ impl Workload {
     /// Takes the responses to the clients' requests.
     pub(super) fn collect(
         &mut self,
-        machines: &mut Machines,
-        is_awaited: impl Fn(RequestId) -> bool,
+        sim: &mut ScriptSimulation,
+        is_awaited: impl Fn(CallId) -> bool,
     ) {
-        for (id, result) in machines.responses.extract_if(.., |id, _| !is_awaited(*id)) {
+        for (id, result) in sim.responses.extract_if(.., |id, _| !is_awaited(*id)) {
             let dot = match result {
                 Ok(Response::Written(receipt)) => Some(receipt.dot),
                 Ok(Response::Transacted(_)) => None,

@@ -5,7 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use meridian_causal::{SiblingDedup, SiblingSet};
 
+use crate::rng::MS;
+
 pub(super) const KEYSPACE: &str = "feed";
+
+/// The interval at which the clients act.
+pub(super) const STEP_NS: u64 = 10 * MS;
 
 /// The value and the expiry time of each version of each key that exists. A concurrent delete has no value.
 pub(super) type Contents = BTreeMap<Bytes, Vec<(Option<Bytes>, Option<u64>)>>;

@@ -26,22 +26,19 @@ use meridian_core::catalog::{Catalog, Keyspace, Mode, Policy, PolicyChange};
 use meridian_core::config::ConfigurableLimits;
 use rand::rngs::SmallRng;
 
-use crate::checkers::QuorumRecoveryChecker;
-use crate::history::OperationHistory;
-use crate::machines::{Machines, REQUEST_TIMEOUT_NS};
+use crate::cluster::lost_zones::{LostZones, OmittedCheck};
 use crate::node::zone_id;
 use crate::rng::{MS, RandomDraws, RngStreams, SEC};
-use crate::run_result::{RunResult, RunStats};
+use crate::run_result::RunResult;
 use crate::scenario::{Scenario, Topology};
+use crate::simulation::{REQUEST_TIMEOUT_NS, Simulation};
 use crate::trace::TraceWriter;
 use crate::violation::{CheckerResult, Violation};
+use crate::workloads::workload::{Workload, WorkloadList};
 use contents::{Contents, KEYSPACE};
 use retries::Retries;
 use watchers::Watchers;
 use writers::Writers;
-
-/// The interval at which the clients act.
-const STEP_NS: u64 = 10 * MS;
 
 /// The time within which each stage of a run must finish.
 const STAGE_NS_MAX: u64 = 120 * SEC;
@@ -52,13 +49,26 @@ const READS_AT_ONCE: usize = 500;
 /// The most shards that splits create.
 const SHARDS_MAX: u16 = 12;
 
-struct FeedRun {
-    topology: Topology,
-    rng: SmallRng,
-    machines: Machines,
+const OMITTED_CHECKS: &[OmittedCheck] = &[];
+
+struct FeedWorkloads {
     writers: Writers,
     watchers: Watchers,
     retries: Retries,
+}
+
+impl WorkloadList for FeedWorkloads {
+    fn workload(&mut self, index: usize) -> Option<&mut dyn Workload> {
+        let all: [&mut dyn Workload; 3] =
+            [&mut self.writers, &mut self.retries, &mut self.watchers];
+        all.into_iter().nth(index)
+    }
+}
+
+struct FeedRun {
+    topology: Topology,
+    rng: SmallRng,
+    sim: Simulation<FeedWorkloads>,
     /// The zone that may be destroyed in the last stage, and the nodes of the others.
     doomed_zone: usize,
     survivors: Vec<usize>,
@@ -86,25 +96,18 @@ pub fn run(mut scenario: Scenario, mode: Mode, trace: TraceWriter) -> RunResult 
         .create_keyspace(mode, history_ms)
         .and_then(|()| run.run())
         .err();
-    RunResult {
-        stats: RunStats {
-            ok: run.writers.acknowledged.len() as u64,
-            watch_events: run
-                .watchers
-                .all
-                .iter()
-                .map(|one| one.events.len() as u64)
-                .sum(),
-            simulated_ns: run.machines.now(),
-            ..RunStats::default()
-        },
-        history: OperationHistory::default(),
-        records: Vec::new(),
-        promoted: None,
-        violation,
-        trace: run.machines.trace,
-        arrivals: None,
-    }
+    let Simulation {
+        cluster, workloads, ..
+    } = run.sim;
+    let mut result = cluster.into_result(violation);
+    result.stats.ok = workloads.writers.acknowledged.len() as u64;
+    result.stats.watch_events = workloads
+        .watchers
+        .all
+        .iter()
+        .map(|one| one.events.len() as u64)
+        .sum();
+    result
 }
 
 impl FeedRun {
@@ -114,12 +117,9 @@ impl FeedRun {
         let survivors: Vec<usize> = (0..topology.nodes())
             .filter(|node| topology.zone_of(*node) != doomed_zone)
             .collect();
-        let checker = QuorumRecoveryChecker::new(survivors.iter().copied().collect());
+
         let (bugs, changes_policy) = (scenario.injected_bugs.feed, rng.chance(0.4));
-        Self {
-            topology,
-            rng,
-            machines: Machines::new(scenario, checker, trace),
+        let workloads = FeedWorkloads {
             writers: Writers::new(streams.stream("feed.writers", 0), topology),
             watchers: Watchers::new(
                 streams.stream("feed.watchers", 0),
@@ -132,6 +132,16 @@ impl FeedRun {
                 topology,
                 bugs.anchor_by_first_key,
             ),
+        };
+        Self {
+            topology,
+            rng,
+            sim: Simulation::losing_zones(
+                scenario,
+                trace,
+                LostZones::new(&survivors, OMITTED_CHECKS),
+                workloads,
+            ),
             doomed_zone,
             survivors,
             changes_policy,
@@ -139,6 +149,7 @@ impl FeedRun {
     }
 
     fn create_keyspace(&mut self, mode: Mode, history_ms: Option<u64>) -> CheckerResult {
+        self.sim.start()?;
         self.request_until("the bootstrap", None, |catalog| {
             catalog.level == FeatureLevel::NEWEST
         })?;
@@ -160,11 +171,13 @@ impl FeedRun {
         self.request_until("creating the keyspace", Some(&create), |catalog| {
             catalog.keyspace_named(KEYSPACE).is_some()
         })?;
-        self.wait_until("starting the watchers", |run| run.watchers.have_started())
+        self.wait_until("starting the watchers", |run| {
+            run.sim.workloads.watchers.have_started()
+        })
     }
 
     fn run(&mut self) -> CheckerResult {
-        self.writers.is_running = true;
+        self.set_writing(true);
         for _ in 0..self.rng.between(2, 5) {
             self.disturb()?;
             if self.changes_policy && self.rng.chance(0.6) {
@@ -188,42 +201,53 @@ impl FeedRun {
             self.destroy_zone()?;
         }
 
-        self.writers.is_running = false;
-        self.watchers.is_draining = true;
-        self.wait(REQUEST_TIMEOUT_NS + writers::TTL_MS_MAX * MS)?;
+        self.set_writing(false);
+        self.sim.workloads.watchers.is_draining = true;
+        self.sim
+            .run_for(REQUEST_TIMEOUT_NS + writers::TTL_MS_MAX * MS)?;
         let lost_zone = is_destroyed.then_some(self.doomed_zone);
         let drained = self.wait_until("the watchers", |run| run.check(lost_zone).is_ok());
-        self.wait(2 * SEC)?;
+        self.sim.run_for(2 * SEC)?;
         self.check(lost_zone).and(drained)?;
 
         let stored = self.read_contents()?;
-        if let Some(message) = self.retries.find_violation(&stored, lost_zone) {
-            return Err(Violation::new("retry", self.machines.now(), message));
+        if let Some(message) = self
+            .sim
+            .workloads
+            .retries
+            .find_violation(&stored, lost_zone)
+        {
+            return Err(Violation::new("retry", self.sim.now(), message));
         }
         let drained = self.wait_until("the copies", |run| {
             run.check_copies(lost_zone, &stored).is_ok()
         });
-        self.wait(2 * SEC)?;
+        self.sim.run_for(2 * SEC)?;
         self.check_copies(lost_zone, &stored).and(drained)
+    }
+
+    const fn set_writing(&mut self, is_running: bool) {
+        let workloads = &mut self.sim.workloads;
+        (workloads.writers.is_running, workloads.retries.is_running) = (is_running, is_running);
     }
 
     fn facts(&self, lost_zone: Option<usize>) -> verdict::Facts<'_> {
         verdict::Facts {
-            now_ns: self.machines.now(),
-            acknowledged: &self.writers.acknowledged,
-            surviving: self.machines.checker.surviving_writes(),
+            now_ns: self.sim.now(),
+            acknowledged: &self.sim.workloads.writers.acknowledged,
+            surviving: self.sim.cluster.lost_zones.checker.surviving_writes(),
             lost_zone,
             zones: self.topology.zones.into(),
         }
     }
 
     fn check(&self, lost_zone: Option<usize>) -> CheckerResult {
-        let mut watchers = self.watchers.all.iter().enumerate();
+        let mut watchers = self.sim.workloads.watchers.all.iter().enumerate();
         watchers.try_for_each(|(index, watcher)| self.facts(lost_zone).check(index, watcher))
     }
 
     fn check_copies(&self, lost_zone: Option<usize>, stored: &Contents) -> CheckerResult {
-        let mut watchers = self.watchers.all.iter().enumerate();
+        let mut watchers = self.sim.workloads.watchers.all.iter().enumerate();
         watchers.try_for_each(|(index, watcher)| {
             self.facts(lost_zone).check_copy(index, watcher, stored)
         })
@@ -231,17 +255,23 @@ impl FeedRun {
 
     /// Reads every key that was written, through the surviving nodes.
     fn read_contents(&mut self) -> Result<Contents, Box<Violation>> {
-        let keys = self.writers.keys.iter().chain(self.retries.keys());
+        let keys = self
+            .sim
+            .workloads
+            .writers
+            .keys
+            .iter()
+            .chain(self.sim.workloads.retries.keys());
         let mut unread: BTreeSet<Bytes> = keys.cloned().collect();
-        let (mut stored, deadline_ns) = (Contents::new(), self.machines.now() + STAGE_NS_MAX);
+        let (mut stored, deadline_ns) = (Contents::new(), self.sim.now() + STAGE_NS_MAX);
         let catalog = self.catalog();
         while let Some(keyspace) = catalog
             .keyspace_named(KEYSPACE)
             .filter(|_| !unread.is_empty())
         {
-            if self.machines.now() > deadline_ns {
+            if self.sim.now() > deadline_ns {
                 let message = format!("{} keys cannot be read", unread.len());
-                return Err(Violation::new("liveness", self.machines.now(), message));
+                return Err(Violation::new("liveness", self.sim.now(), message));
             }
             let node = self.rng.pick(&self.survivors).copied().unwrap_or(0);
             let mut sent = Vec::new();
@@ -253,15 +283,15 @@ impl FeedRun {
                     session: None,
                 });
                 sent.push((
-                    self.machines.submit(node, read.with_forwarding(true))?,
+                    self.sim.submit(node, read.with_forwarding(true))?,
                     key.clone(),
                 ));
             }
 
-            self.wait(SEC)?;
+            self.sim.run_for(SEC)?;
             for (id, key) in sent {
                 if let Some(Ok(Response::Read(ReadResult::Key(set)))) =
-                    self.machines.responses.remove(&id)
+                    self.sim.responses.remove(&id)
                 {
                     unread.remove(&key);
                     contents::store(
@@ -307,31 +337,32 @@ impl FeedRun {
         let down_ns = self.rng.between(300, 4_000) * MS;
         match self.rng.index(4) {
             0 => self
-                .machines
+                .sim
                 .crash_after(0, self.rng.index(self.topology.nodes()), down_ns),
             1 => self
                 .topology
                 .nodes_of(zone)
-                .for_each(|node| self.machines.crash_after(0, node, down_ns)),
+                .for_each(|node| self.sim.crash_after(0, node, down_ns)),
             2 => self.partition(zone),
             _ => {}
         }
 
-        self.wait(down_ns)?;
-        self.machines.network.heal_all();
+        self.sim.run_for(down_ns)?;
+        self.sim.cluster.network.heal_all();
         let pause_ns = self.rng.between(0, 3_000) * MS;
-        self.wait(pause_ns)
+        self.sim.run_for(pause_ns)
     }
 
     fn partition(&mut self, zone: usize) {
-        self.machines
+        self.sim
+            .cluster
             .note(format_args!("zone {zone} is partitioned"));
         for inside in self.topology.nodes_of(zone) {
             for outside in
                 (0..self.topology.nodes()).filter(|node| self.topology.zone_of(*node) != zone)
             {
-                self.machines.network.block(inside, outside);
-                self.machines.network.block(outside, inside);
+                self.sim.cluster.network.block(inside, outside);
+                self.sim.cluster.network.block(outside, inside);
             }
         }
     }
@@ -369,7 +400,7 @@ impl FeedRun {
         request: AlterAction,
         is_done: impl Fn(&Keyspace) -> bool,
     ) -> CheckerResult {
-        self.machines.note(format_args!("alter: {request:?}"));
+        self.sim.cluster.note(format_args!("alter: {request:?}"));
         let alter = KeyspaceAlter {
             name: KEYSPACE.to_owned(),
             request,
@@ -387,7 +418,7 @@ impl FeedRun {
         })?;
         if self.rng.chance(0.5) {
             let pause_ns = self.rng.between(0, 2_000) * MS;
-            self.wait(pause_ns)?;
+            self.sim.run_for(pause_ns)?;
             self.disturb()?;
         }
         self.request_until("an alter", None, |catalog| {
@@ -411,18 +442,19 @@ impl FeedRun {
         }
         if self.rng.chance(0.5) {
             self.partition(doomed);
-            self.wait(SEC)?;
+            self.sim.run_for(SEC)?;
         }
 
-        self.machines
+        self.sim
+            .cluster
             .note(format_args!("zone {doomed} is destroyed"));
         let before = self.catalog();
         self.topology
             .nodes_of(doomed)
-            .for_each(|node| self.machines.power_off(node));
-        self.machines.network.heal_all();
+            .for_each(|node| self.sim.cluster.power_off(node));
+        self.sim.cluster.network.heal_all();
         let pause_ns = self.rng.between(0, 3_000) * MS;
-        self.wait(pause_ns)?;
+        self.sim.run_for(pause_ns)?;
 
         match self.rng.index(3) {
             0 if policy.mode == Mode::Async => {
@@ -434,20 +466,17 @@ impl FeedRun {
             }
             1 if policy.mode == Mode::Async => {
                 for node in self.topology.nodes_of(doomed) {
-                    if let Some(machine) = self.machines.nodes.get_mut(node) {
-                        machine.lose_disk(&before);
-                    }
-                    self.machines.power_on(node);
+                    self.sim.rebuild(node, &before);
                 }
-                self.wait(15 * SEC)?;
+                self.sim.run_for(15 * SEC)?;
             }
             _ => {}
         }
-        self.wait(2 * SEC)
+        self.sim.run_for(2 * SEC)
     }
 
     fn catalog(&self) -> Arc<Catalog> {
-        self.machines.newest_catalog(&self.survivors)
+        self.sim.cluster.lost_zones.newest_catalog()
     }
 
     /// Sends `request` to a survivor twice a second, until the catalog shows that it `is_done`.
@@ -457,47 +486,34 @@ impl FeedRun {
         request: Option<&Request>,
         is_done: impl Fn(&Catalog) -> bool,
     ) -> CheckerResult {
-        let deadline_ns = self.machines.now() + STAGE_NS_MAX;
+        let deadline_ns = self.sim.now() + STAGE_NS_MAX;
         let mut last = None;
         while !is_done(&self.catalog()) {
-            if self.machines.now() > deadline_ns {
+            if self.sim.now() > deadline_ns {
                 let message = format!("{what} does not finish; the last response is {last:?}");
-                return Err(Violation::new("liveness", self.machines.now(), message));
+                return Err(Violation::new("liveness", self.sim.now(), message));
             }
             let node = self.rng.pick(&self.survivors).copied().unwrap_or(0);
             let id = request
-                .map(|request| self.machines.submit(node, request.clone()))
+                .map(|request| self.sim.submit(node, request.clone()))
                 .transpose()?;
-            self.wait(SEC / 2)?;
-            last = id
-                .and_then(|id| self.machines.responses.remove(&id))
-                .or(last);
+            self.sim.run_for(SEC / 2)?;
+            last = id.and_then(|id| self.sim.responses.remove(&id)).or(last);
         }
         Ok(())
     }
 
     fn wait_until(&mut self, what: &str, is_done: impl Fn(&Self) -> bool) -> CheckerResult {
-        let deadline_ns = self.machines.now() + STAGE_NS_MAX;
+        let deadline_ns = self.sim.now() + STAGE_NS_MAX;
         while !is_done(self) {
-            if self.machines.now() > deadline_ns {
+            if self.sim.now() > deadline_ns {
                 return Err(Violation::new(
                     "liveness",
-                    self.machines.now(),
+                    self.sim.now(),
                     format!("{what} does not finish"),
                 ));
             }
-            self.wait(2 * SEC)?;
-        }
-        Ok(())
-    }
-
-    fn wait(&mut self, ns: u64) -> CheckerResult {
-        for _ in 0..ns / STEP_NS {
-            self.writers.step(&mut self.machines)?;
-            self.retries
-                .step(&mut self.machines, self.writers.is_running)?;
-            self.watchers.step(&mut self.machines)?;
-            self.machines.run_for(STEP_NS)?;
+            self.sim.run_for(2 * SEC)?;
         }
         Ok(())
     }

@@ -5,20 +5,23 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use meridian_causal::{Content, OpId};
-use meridian_core::api::request::{Request, Response};
+use meridian_core::api::request::Response;
 use meridian_core::api::transaction::{Transaction, TransactionAction};
 use meridian_core::api::write::WriteIntent;
 use meridian_core::config::BugSwitch;
 use meridian_core::error::{EffectStatus, Error};
-use meridian_core::ids::RequestId;
 use rand::Rng;
 use rand::rngs::SmallRng;
 
-use super::contents::{Contents, KEYSPACE};
-use crate::machines::Machines;
+use super::contents::{Contents, KEYSPACE, STEP_NS};
+use crate::cluster::client_events::CallId;
+use crate::cluster::client_events::Outcome;
 use crate::rng::{MS, RandomDraws};
 use crate::scenario::Topology;
+use crate::simulation::REQUEST_TIMEOUT_NS;
 use crate::violation::CheckerResult;
+use crate::workloads::port::{Call, Port};
+use crate::workloads::workload::Workload;
 
 pub(super) const PREFIX: &str = "invoice/";
 
@@ -26,7 +29,7 @@ const ATTEMPTS: usize = 4;
 
 /// The attempts with one op id, which all go to one zone.
 #[derive(Debug)]
-struct Call {
+struct RetriedCall {
     op_id: OpId,
     zone: usize,
     next_ns: u64,
@@ -58,9 +61,10 @@ pub(super) struct Retries {
     rng: SmallRng,
     topology: Topology,
     anchors_by_key: BugSwitch,
-    calls: Vec<Call>,
+    pub(super) is_running: bool,
+    calls: Vec<RetriedCall>,
     /// The call and the attempt of each request in flight.
-    pending: BTreeMap<RequestId, (usize, usize)>,
+    pending: BTreeMap<CallId, (usize, usize)>,
 }
 
 impl Retries {
@@ -69,46 +73,19 @@ impl Retries {
             rng,
             topology,
             anchors_by_key,
+            is_running: false,
             calls: Vec::new(),
             pending: BTreeMap::new(),
         }
     }
 
-    /// Handles the responses. While `is_running`, sends the attempts that are due.
-    pub(super) fn step(&mut self, machines: &mut Machines, is_running: bool) -> CheckerResult {
-        let answered = machines
-            .responses
-            .extract_if(.., |id, _| self.pending.contains_key(id));
-        for (id, result) in answered.collect::<Vec<_>>() {
-            let attempt = self
-                .pending
-                .remove(&id)
-                .and_then(|(call, attempt)| self.calls.get_mut(call)?.attempts.get_mut(attempt));
-            if let Some(attempt) = attempt {
-                attempt.report = Report::of(&result);
-            }
-        }
-        if !is_running {
-            return Ok(());
-        }
-
-        if self.rng.chance(0.02) {
-            self.begin(machines);
-        }
-        let is_due = |call: &Call| call.attempts.len() < ATTEMPTS && call.next_ns <= machines.now();
-        self.calls
-            .iter()
-            .rposition(is_due)
-            .map_or(Ok(()), |index| self.send(index, machines))
-    }
-
-    fn begin(&mut self, machines: &Machines) {
-        let (node, now_ns) = (self.rng.index(self.topology.nodes()), machines.now());
-        let op_id = machines.nodes.get(node).map(|machine| OpId {
+    fn begin(&mut self, port: &Port<'_>) {
+        let (node, now_ns) = (self.rng.index(self.topology.nodes()), port.now());
+        let op_id = port.cluster.nodes.get(node).map(|machine| OpId {
             stamp_ms: machine.clock.now(now_ns).wall_ms,
             id: self.rng.random(),
         });
-        self.calls.extend(op_id.map(|op_id| Call {
+        self.calls.extend(op_id.map(|op_id| RetriedCall {
             op_id,
             zone: self.topology.zone_of(node),
             next_ns: now_ns,
@@ -116,19 +93,19 @@ impl Retries {
         }));
     }
 
-    fn send(&mut self, index: usize, machines: &mut Machines) -> CheckerResult {
+    fn send(&mut self, index: usize, port: &mut Port<'_>) {
         let Some(call) = self.calls.get_mut(index) else {
-            return Ok(());
+            return;
         };
         let pause_ms = self.rng.pick(&[0, 300, 6_000]).copied().unwrap_or(0);
-        call.next_ns = machines.now() + self.rng.between(0, pause_ms) * MS;
+        call.next_ns = port.now() + self.rng.between(0, pause_ms) * MS;
         let nodes: Vec<usize> = self.topology.nodes_of(call.zone).collect();
         let node = self.rng.pick(&nodes).copied().unwrap_or(0);
-        let Some((keyspace, sharding)) = machines.catalog(node).and_then(|catalog| {
+        let Some((keyspace, sharding)) = port.cluster.nodes.catalog_of(node).and_then(|catalog| {
             let keyspace = catalog.keyspace_named(KEYSPACE)?.id;
             Some((keyspace, catalog.sharding_of(keyspace)?))
         }) else {
-            return Ok(());
+            return;
         };
 
         let attempt = call.attempts.len();
@@ -157,11 +134,8 @@ impl Retries {
             follows_commit: call.attempts.iter().any(Attempt::has_reported_commit),
             report: Report::Unknown,
         });
-        self.pending.insert(
-            machines.submit(node, Request::from(transaction))?,
-            (index, attempt),
-        );
-        Ok(())
+        let id = port.send(Call::new(0, node, transaction, REQUEST_TIMEOUT_NS).direct());
+        self.pending.insert(id, (index, attempt));
     }
 
     pub(super) fn keys(&self) -> impl Iterator<Item = &Bytes> {
@@ -183,7 +157,43 @@ impl Retries {
     }
 }
 
-impl Call {
+impl Workload for Retries {
+    fn start(&mut self, port: &mut Port<'_>) {
+        port.wake_after(STEP_NS, 0);
+    }
+
+    fn on_timer(&mut self, port: &mut Port<'_>, _: usize) -> CheckerResult {
+        port.wake_after(STEP_NS, 0);
+        if !self.is_running {
+            return Ok(());
+        }
+
+        if self.rng.chance(0.02) {
+            self.begin(port);
+        }
+        let is_due =
+            |call: &RetriedCall| call.attempts.len() < ATTEMPTS && call.next_ns <= port.now();
+        if let Some(index) = self.calls.iter().rposition(is_due) {
+            self.send(index, port);
+        }
+        Ok(())
+    }
+
+    fn on_outcome(&mut self, _: &mut Port<'_>, id: CallId, outcome: Outcome) -> CheckerResult {
+        if let Some(result) = outcome
+            && let Some((call, attempt)) = self.pending.remove(&id)
+            && let Some(attempt) = self
+                .calls
+                .get_mut(call)
+                .and_then(|call| call.attempts.get_mut(attempt))
+        {
+            attempt.report = Report::of(&result);
+        }
+        Ok(())
+    }
+}
+
+impl RetriedCall {
     fn problem(&self, stored: &Contents) -> Option<&'static str> {
         let is_applied =
             |attempt: &Attempt| attempt.keys.iter().any(|key| stored.contains_key(key));

@@ -8,23 +8,27 @@ use bytes::Bytes;
 use meridian_causal::Dot;
 use meridian_core::api::feed::FeedCursor;
 use meridian_core::api::feed_events::{EventsPage, WatchCursor};
-use meridian_core::api::request::{Query, Read, ReadLevel, ReadResult, Request, Response};
+use meridian_core::api::request::{Query, Read, ReadLevel, ReadResult, Response};
 use meridian_core::api::watch::{
     ChangesQuery, ChangesRequest, WatchPageLimits, WatchResult, WatchSelection,
 };
 use meridian_core::catalog::Catalog;
 use meridian_core::config::FeedBugs;
-use meridian_core::ids::{GroupId, RequestId, ShardId};
+use meridian_core::ids::{GroupId, ShardId};
 use meridian_core::reads::feed_position::FeedPosition;
 use rand::rngs::SmallRng;
 
-use super::contents::{self, Contents, KEYSPACE};
+use super::contents::{self, Contents, KEYSPACE, STEP_NS};
 use super::{retries, typed_writes};
-use crate::machines::{Machines, REQUEST_TIMEOUT_NS};
+use crate::cluster::client_events::CallId;
+use crate::cluster::client_events::Outcome;
 use crate::node::zone_id;
 use crate::rng::{MS, RandomDraws};
 use crate::scenario::Topology;
+use crate::simulation::REQUEST_TIMEOUT_NS;
 use crate::violation::CheckerResult;
+use crate::workloads::port::{Call, Port};
+use crate::workloads::workload::Workload;
 
 const WATCHERS: usize = 6;
 const SLEEPING_WATCHERS: usize = 2;
@@ -60,8 +64,8 @@ pub(super) struct Watcher {
     moves: u64,
     requests: usize,
     /// The request in flight, and its group.
-    pending: Option<(RequestId, GroupId)>,
-    /// The deadline of that request, or the end of a pause.
+    pending: Option<(CallId, GroupId)>,
+    /// The end of a pause.
     wake_ns: u64,
 }
 
@@ -100,36 +104,20 @@ impl Watchers {
         self.all.iter().all(Watcher::has_started)
     }
 
-    pub(super) fn step(&mut self, machines: &mut Machines) -> CheckerResult {
-        let mut all = std::mem::take(&mut self.all);
-        let outcome = all.iter_mut().enumerate().try_for_each(|(index, watcher)| {
-            self.receive(index, watcher, machines);
-            let is_offline =
-                index < SLEEPING_WATCHERS && watcher.has_started() && !self.is_draining;
-            if is_offline || watcher.pending.is_some() || machines.now() < watcher.wake_ns {
-                return Ok(());
-            }
-            self.send(watcher, machines)
-        });
-        self.all = all;
-        outcome
-    }
-
-    fn receive(&mut self, index: usize, watcher: &mut Watcher, machines: &mut Machines) {
-        let Some((id, group)) = watcher.pending else {
-            return;
-        };
-        let response = machines.responses.remove(&id);
-        if response.is_none() && machines.now() < watcher.wake_ns {
-            return;
-        }
+    fn receive(
+        &mut self,
+        index: usize,
+        watcher: &mut Watcher,
+        port: &mut Port<'_>,
+        (group, response): (GroupId, Outcome),
+    ) {
         let is_pausing = !self.is_draining && self.rng.chance(0.002);
         let pause_ms = if is_pausing {
             self.rng.between(500, 8_000)
         } else {
             0
         };
-        (watcher.pending, watcher.wake_ns) = (None, machines.now() + pause_ms * MS);
+        (watcher.pending, watcher.wake_ns) = (None, port.now() + pause_ms * MS);
 
         let mut is_served = false;
         if let Some(Ok(Response::Read(ReadResult::Changes(result)))) = response {
@@ -143,7 +131,8 @@ impl Watchers {
                     watcher.consume(group, *page, taken);
                 }
                 WatchResult::Compacted(_) => {
-                    machines.note(format_args!("watcher {index} finds a gap in {group}"));
+                    port.cluster
+                        .note(format_args!("watcher {index} finds a gap in {group}"));
                     watcher.gaps.insert(self.topology.zone_of(watcher.node));
                 }
                 WatchResult::NoReplica | WatchResult::Feed(_) | WatchResult::Inheritance(_) => {}
@@ -164,14 +153,16 @@ impl Watchers {
         watcher.node = self.rng.index(nodes);
     }
 
-    fn send(&mut self, watcher: &mut Watcher, machines: &mut Machines) -> CheckerResult {
+    fn send(&mut self, index: usize, watcher: &mut Watcher, port: &mut Port<'_>) {
         let (node, zone) = (watcher.node, self.topology.zone_of(watcher.node));
-        let Some(mut query) = machines
-            .catalog(node)
+        let Some(mut query) = port
+            .cluster
+            .nodes
+            .catalog_of(node)
             .and_then(|catalog| watcher.next_query(&catalog, zone))
         else {
             self.move_on(watcher);
-            return Ok(());
+            return;
         };
         if let ChangesRequest::Events(request) = &mut query.request {
             self.bugs.corrupt(query.group, &mut request.after);
@@ -184,8 +175,41 @@ impl Watchers {
             query: Query::Changes(Box::new(query)),
             session: None,
         };
-        watcher.pending = Some((machines.submit(node, Request::from(read))?, group));
-        watcher.wake_ns = machines.now() + REQUEST_TIMEOUT_NS / 4;
+        let call = Call {
+            wait_ns: REQUEST_TIMEOUT_NS / 4,
+            ..Call::new(index, node, read, REQUEST_TIMEOUT_NS)
+        };
+        watcher.pending = Some((port.send(call.direct()), group));
+    }
+}
+
+impl Workload for Watchers {
+    fn start(&mut self, port: &mut Port<'_>) {
+        port.wake_after(STEP_NS, 0);
+    }
+
+    fn on_timer(&mut self, port: &mut Port<'_>, _: usize) -> CheckerResult {
+        port.wake_after(STEP_NS, 0);
+        let mut all = std::mem::take(&mut self.all);
+        for (index, watcher) in all.iter_mut().enumerate() {
+            let is_offline =
+                index < SLEEPING_WATCHERS && watcher.has_started() && !self.is_draining;
+            if !is_offline && watcher.pending.is_none() && port.now() >= watcher.wake_ns {
+                self.send(index, watcher, port);
+            }
+        }
+        self.all = all;
+        Ok(())
+    }
+
+    fn on_outcome(&mut self, port: &mut Port<'_>, id: CallId, outcome: Outcome) -> CheckerResult {
+        let mut all = std::mem::take(&mut self.all);
+        if let Some(watcher) = all.get_mut(id.client())
+            && let Some((_, group)) = watcher.pending.filter(|(pending, _)| *pending == id)
+        {
+            self.receive(id.client(), watcher, port, (group, outcome));
+        }
+        self.all = all;
         Ok(())
     }
 }

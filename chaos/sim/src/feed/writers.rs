@@ -5,17 +5,20 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use meridian_causal::{Content, Dot, OpId};
-use meridian_core::api::request::{Request, Response, Write};
+use meridian_core::api::request::{Response, Write};
 use meridian_core::api::write::WriteIntent;
-use meridian_core::ids::RequestId;
 use rand::rngs::SmallRng;
 
-use super::contents::KEYSPACE;
+use super::contents::{KEYSPACE, STEP_NS};
 use super::typed_writes;
-use crate::machines::Machines;
+use crate::cluster::client_events::CallId;
+use crate::cluster::client_events::Outcome;
 use crate::rng::RandomDraws;
 use crate::scenario::Topology;
+use crate::simulation::REQUEST_TIMEOUT_NS;
 use crate::violation::CheckerResult;
+use crate::workloads::port::{Call, Port};
+use crate::workloads::workload::Workload;
 
 pub(super) const TTL_MS_MAX: u64 = 6_000;
 
@@ -41,7 +44,7 @@ pub(super) struct Writers {
     rng: SmallRng,
     topology: Topology,
     sent: u64,
-    pending: BTreeMap<RequestId, SentWrite>,
+    pending: BTreeMap<CallId, SentWrite>,
     pub(super) is_running: bool,
     /// Every key to which a write was sent.
     pub(super) keys: BTreeSet<Bytes>,
@@ -62,44 +65,20 @@ impl Writers {
         }
     }
 
-    /// Handles the responses, and may send a write.
-    pub(super) fn step(&mut self, machines: &mut Machines) -> CheckerResult {
-        let acknowledged_ns = machines.now();
-        let answered: Vec<_> = machines
-            .responses
-            .extract_if(.., |id, _| self.pending.contains_key(id))
-            .collect();
-        for (id, result) in answered {
-            if let (Some(write), Ok(Response::Written(receipt))) =
-                (self.pending.remove(&id), result)
-                && !write.key.starts_with(typed_writes::PREFIX.as_bytes())
-            {
-                self.acknowledged.push(AcknowledgedWrite {
-                    write,
-                    dot: receipt.dot,
-                    acknowledged_ns,
-                });
-            }
-        }
-
-        if self.is_running && self.rng.chance(0.6) {
-            self.send(machines)?;
-        }
-        Ok(())
-    }
-
     /// Draws a TTL that ends before the final check, or long after it.
     fn ttl_ms(&mut self) -> u64 {
         self.rng.between(100, TTL_MS_MAX) + u64::from(self.rng.chance(0.3)) * 86_400_000
     }
 
-    fn send(&mut self, machines: &mut Machines) -> CheckerResult {
-        let (node, sent_ns) = (self.rng.index(self.topology.nodes()), machines.now());
-        let keyspace = machines
-            .catalog(node)
+    fn send(&mut self, port: &mut Port<'_>) {
+        let (node, sent_ns) = (self.rng.index(self.topology.nodes()), port.now());
+        let keyspace = port
+            .cluster
+            .nodes
+            .catalog_of(node)
             .and_then(|catalog| Some(catalog.keyspace_named(KEYSPACE)?.id));
-        let Some((keyspace, machine)) = keyspace.zip(machines.nodes.get(node)) else {
-            return Ok(());
+        let Some((keyspace, machine)) = keyspace.zip(port.cluster.nodes.get(node)) else {
+            return;
         };
         self.sent += 1;
 
@@ -139,8 +118,37 @@ impl Writers {
             has_ttl,
             sent_ns,
         };
-        self.pending
-            .insert(machines.submit(node, Request::from(write))?, sent);
+        self.pending.insert(
+            port.send(Call::new(0, node, write, REQUEST_TIMEOUT_NS).direct()),
+            sent,
+        );
+    }
+}
+
+impl Workload for Writers {
+    fn start(&mut self, port: &mut Port<'_>) {
+        port.wake_after(STEP_NS, 0);
+    }
+
+    fn on_timer(&mut self, port: &mut Port<'_>, _: usize) -> CheckerResult {
+        port.wake_after(STEP_NS, 0);
+        if self.is_running && self.rng.chance(0.6) {
+            self.send(port);
+        }
+        Ok(())
+    }
+
+    fn on_outcome(&mut self, port: &mut Port<'_>, id: CallId, outcome: Outcome) -> CheckerResult {
+        if let Some(Ok(Response::Written(receipt))) = outcome
+            && let Some(write) = self.pending.remove(&id)
+            && !write.key.starts_with(typed_writes::PREFIX.as_bytes())
+        {
+            self.acknowledged.push(AcknowledgedWrite {
+                write,
+                dot: receipt.dot,
+                acknowledged_ns: port.now(),
+            });
+        }
         Ok(())
     }
 }

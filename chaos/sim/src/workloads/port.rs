@@ -1,10 +1,12 @@
 //! A workload's access to the cluster.
 
 use meridian_core::api::request::Request;
+use meridian_core::catalog::{Keyspace, Mode};
 
 use crate::cluster::Cluster;
-use crate::cluster::client_events::{CallId, ClientEvent, Owner};
+use crate::cluster::client_events::{CallId, ClientEvent, Owner, Route};
 use crate::cluster::event::Event;
+use crate::node::zone_id;
 use crate::rng::{MS, RandomDraws, SEC};
 
 /// Sends the requests of one workload, and sets its timers.
@@ -19,6 +21,7 @@ pub(crate) struct Call {
     pub(crate) client: usize,
     pub(crate) node: usize,
     pub(crate) request: Request,
+    pub(crate) route: Route,
     /// The time that the request needs to reach the node.
     pub(crate) delay_ns: u64,
     /// The timeout that the node is told.
@@ -38,9 +41,32 @@ impl Call {
             client,
             node,
             request: request.into(),
+            route: Route::ByName,
             delay_ns: MS,
             timeout_ns,
             wait_ns: MS + timeout_ns,
+        }
+    }
+
+    /// Marks a request that has the id of its keyspace, and that the node must not forward.
+    pub(crate) fn direct(self) -> Self {
+        Self {
+            route: Route::Direct,
+            ..self
+        }
+    }
+
+    /// Marks a request that has the id of `keyspace`. A node in `zone` forwards it if that has only a mirror.
+    pub(crate) fn for_keyspace(self, keyspace: &Keyspace, zone: usize) -> Self {
+        let is_mirror =
+            keyspace.policy.mode == Mode::Snapshot && keyspace.policy.home != Some(zone_id(zone));
+        Self {
+            route: if is_mirror {
+                Route::ToHome
+            } else {
+                Route::Direct
+            },
+            ..self
         }
     }
 }
@@ -70,6 +96,7 @@ impl Port<'_> {
             id,
             timeout_ns: call.timeout_ns,
             request: Box::new(call.request),
+            route: call.route,
         };
 
         self.schedule(call.delay_ns, arrival);

@@ -55,3 +55,9 @@ impl WorkloadList for Vec<Box<dyn Workload>> {
         Some(self.get_mut(index)?.as_mut())
     }
 }
+
+impl WorkloadList for () {
+    fn workload(&mut self, _: usize) -> Option<&mut dyn Workload> {
+        None
+    }
+}

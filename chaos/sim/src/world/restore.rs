@@ -206,7 +206,7 @@ impl RestoreState {
         for step in steps.filter(|step| !in_flight.contains(step)) {
             if let Some((zone, request)) = self.client.request(step) {
                 let node = sim.cluster.nodes.first_in(zone_index(&sim.cluster, zone));
-                let id = sim.submit(node, request, super::liveness::POLL_NS)?;
+                let id = sim.submit_within(node, request, super::liveness::POLL_NS)?;
                 self.pending.insert(id, (step, sim.now()));
             }
         }

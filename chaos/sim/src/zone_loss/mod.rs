@@ -23,14 +23,13 @@ use rand::rngs::SmallRng;
 
 pub use counts::ZoneLossCounts;
 
-use crate::checkers::QuorumRecoveryChecker;
-use crate::history::OperationHistory;
-use crate::machines::{Machines, REQUEST_TIMEOUT_NS};
+use crate::cluster::lost_zones::LostZones;
 use crate::network::Network;
 use crate::node::zone_id;
 use crate::rng::{MS, RandomDraws, RngStreams, SEC};
-use crate::run_result::{RunResult, RunStats};
+use crate::run_result::RunResult;
 use crate::scenario::Scenario;
+use crate::simulation::{REQUEST_TIMEOUT_NS, ScriptSimulation};
 use crate::trace::TraceWriter;
 use crate::violation::{CheckerResult, Violation};
 use workload::{PLAIN, TAGGED, Workload};
@@ -51,7 +50,7 @@ const SHARDS: u16 = 3;
 struct ZoneLoss<'a> {
     scenario: &'a Scenario,
     rng: SmallRng,
-    machines: Machines,
+    sim: ScriptSimulation,
     workload: Workload,
     lost_zone: usize,
     survivors: Vec<usize>,
@@ -62,24 +61,15 @@ struct ZoneLoss<'a> {
 pub fn run(scenario: &Scenario, trace: TraceWriter) -> RunResult {
     let mut loss = ZoneLoss::new(scenario, trace);
     let violation = loss.run().err();
-    let transactions = loss.workload.transactions.iter();
-    RunResult {
-        stats: RunStats {
-            ok: transactions
-                .map(|one| u64::from(one.latency_ns.is_some()))
-                .sum(),
-            zone_losses: loss.counts,
-            simulated_ns: loss.machines.now(),
-            marks: loss.machines.aim.strikes(),
-            ..RunStats::default()
-        },
-        history: OperationHistory::default(),
-        records: Vec::new(),
-        promoted: None,
-        violation,
-        trace: loss.machines.trace,
-        arrivals: None,
-    }
+    let (transactions, mut result) = (
+        loss.workload.transactions.iter(),
+        loss.sim.cluster.into_result(violation),
+    );
+    result.stats.ok = transactions
+        .map(|one| u64::from(one.latency_ns.is_some()))
+        .sum();
+    result.stats.zone_losses = loss.counts;
+    result
 }
 
 impl<'a> ZoneLoss<'a> {
@@ -90,11 +80,16 @@ impl<'a> ZoneLoss<'a> {
         let survivors: Vec<usize> = (0..topology.nodes())
             .filter(|node| topology.zone_of(*node) != lost_zone)
             .collect();
-        let checker = QuorumRecoveryChecker::new(survivors.iter().copied().collect());
+
         Self {
             scenario,
             rng,
-            machines: Machines::new(scenario, checker, trace),
+            sim: ScriptSimulation::losing_zones(
+                scenario,
+                trace,
+                LostZones::new(&survivors, &[]),
+                (),
+            ),
             workload: Workload::new(streams.stream("zone-loss.clients", 0), topology, lost_zone),
             lost_zone,
             survivors,
@@ -103,6 +98,7 @@ impl<'a> ZoneLoss<'a> {
     }
 
     fn run(&mut self) -> CheckerResult {
+        self.sim.start()?;
         self.create_keyspaces()?;
         self.workload.is_running = true;
         if self.rng.chance(0.25) {
@@ -110,22 +106,23 @@ impl<'a> ZoneLoss<'a> {
         }
         self.run_with_faults()?;
 
-        self.machines
+        self.sim
+            .cluster
             .note(format_args!("zone {} is destroyed", self.lost_zone));
         self.workload.is_zone_lost = true;
         self.lost_nodes()
-            .for_each(|node| self.machines.power_off(node));
-        self.machines.network.heal_all();
+            .for_each(|node| self.sim.cluster.power_off(node));
+        self.sim.cluster.network.heal_all();
         let pause_ns = self.rng.between(0, 2_000) * MS;
         self.wait(pause_ns)?;
 
-        self.machines.strikes_left = 3 * u32::from(self.scenario.faults.is_aimed);
+        self.sim.cluster.aimed.crashes_left = Some(3);
         if self.rng.chance(0.5) {
             self.retire()?;
         } else {
             self.rebuild()?;
         }
-        self.machines.strikes_left = 0;
+        self.sim.cluster.aimed.crashes_left = Some(0);
         self.wait(SEC)?;
         self.workload.is_running = false;
         self.wait(REQUEST_TIMEOUT_NS)?;
@@ -196,16 +193,16 @@ impl<'a> ZoneLoss<'a> {
     /// last fault lasts until the loss.
     fn run_with_faults(&mut self) -> CheckerResult {
         for _ in 0..self.rng.between(1, 5) {
-            self.machines.network.heal_all();
+            self.sim.cluster.network.heal_all();
             let senders: Vec<usize> = self.lost_nodes().collect();
             let sender = self.rng.pick(&senders).copied().unwrap_or(0);
             match self.rng.index(4) {
                 0 => {
                     let (node, down_ns) = (
-                        self.rng.index(self.machines.nodes.len()),
+                        self.rng.index(self.sim.cluster.nodes.len()),
                         self.rng.between(10, 1_500) * MS,
                     );
-                    self.machines.crash_after(0, node, down_ns);
+                    self.sim.crash_after(0, node, down_ns);
                 }
                 1 => self.disturb_links(&[sender], Network::block),
                 2 => self.disturb_links(&senders, Network::start_burst),
@@ -220,7 +217,7 @@ impl<'a> ZoneLoss<'a> {
     fn disturb_links(&mut self, senders: &[usize], disturb: fn(&mut Network, usize, usize)) {
         for sender in senders {
             for survivor in &self.survivors {
-                disturb(&mut self.machines.network, *sender, *survivor);
+                disturb(&mut self.sim.cluster.network, *sender, *survivor);
             }
         }
     }
@@ -244,10 +241,7 @@ impl<'a> ZoneLoss<'a> {
     fn rebuild(&mut self) -> CheckerResult {
         let (before, zone) = (self.newest_catalog(), zone_id(self.lost_zone));
         for node in self.lost_nodes() {
-            if let Some(machine) = self.machines.nodes.get_mut(node) {
-                machine.lose_disk(&before);
-            }
-            self.machines.power_on(node);
+            self.sim.rebuild(node, &before);
         }
         self.counts.rebuilt += 1;
 
@@ -263,7 +257,7 @@ impl<'a> ZoneLoss<'a> {
     }
 
     fn newest_catalog(&self) -> Arc<Catalog> {
-        self.machines.newest_catalog(&self.survivors)
+        self.sim.cluster.lost_zones.newest_catalog()
     }
 
     /// Sends `request` to survivors until the catalog shows that it `is_done`.
@@ -288,15 +282,15 @@ impl<'a> ZoneLoss<'a> {
         what: &str,
         mut attempt: impl FnMut(&mut Self, usize) -> Result<Result<T, String>, Box<Violation>>,
     ) -> Result<T, Box<Violation>> {
-        let deadline = self.machines.now() + STAGE_NS_MAX;
+        let deadline = self.sim.now() + STAGE_NS_MAX;
         loop {
             let node = self.rng.pick(&self.survivors).copied().unwrap_or(0);
             match attempt(self, node)? {
                 Ok(value) => return Ok(value),
-                Err(obstacle) if self.machines.now() > deadline => {
+                Err(obstacle) if self.sim.now() > deadline => {
                     return Err(Violation::new(
                         "liveness",
-                        self.machines.now(),
+                        self.sim.now(),
                         format!("{what} does not finish: {obstacle}"),
                     ));
                 }
@@ -313,18 +307,15 @@ impl<'a> ZoneLoss<'a> {
     ) -> Result<Vec<Result<Response, Error>>, Box<Violation>> {
         let ids = requests
             .into_iter()
-            .map(|request| self.machines.submit(node, request));
+            .map(|request| self.sim.submit(node, request));
         let ids = ids.collect::<Result<Vec<_>, _>>()?;
 
-        let deadline = self.machines.now() + REQUEST_TIMEOUT_NS;
-        while self.machines.now() < deadline
-            && !ids
-                .iter()
-                .all(|id| self.machines.responses.contains_key(id))
+        let deadline = self.sim.now() + REQUEST_TIMEOUT_NS;
+        while self.sim.now() < deadline && !ids.iter().all(|id| self.sim.responses.contains_key(id))
         {
             self.wait(STEP_NS)?;
         }
-        let results = ids.iter().map(|id| self.machines.responses.remove(id));
+        let results = ids.iter().map(|id| self.sim.responses.remove(id));
         Ok(results
             .map(|result| result.unwrap_or(Err(Error::NoQuorum)))
             .collect())
@@ -332,8 +323,8 @@ impl<'a> ZoneLoss<'a> {
 
     fn wait(&mut self, ns: u64) -> CheckerResult {
         for _ in 0..ns / STEP_NS {
-            self.workload.step(&mut self.machines)?;
-            self.machines.run_for(STEP_NS)?;
+            self.workload.step(&mut self.sim)?;
+            self.sim.run_for(STEP_NS)?;
         }
         Ok(())
     }

@@ -29,7 +29,7 @@ impl ZoneLoss<'_> {
         let Some(keyspace) = catalog.keyspace_named(name) else {
             return Err(Violation::new(
                 "durability",
-                self.machines.now(),
+                self.sim.now(),
                 format!("keyspace {name} is gone"),
             ));
         };
@@ -53,7 +53,7 @@ impl ZoneLoss<'_> {
             let is_reported =
                 check(transaction, &surviving, &report).map_err(|(check, problem)| {
                     let message = format!("{problem}: {surviving:?} survive of {transaction:?}");
-                    Violation::new(check, self.machines.now(), message)
+                    Violation::new(check, self.sim.now(), message)
                         .with_details(vec![format!("{report:?}")])
                 })?;
             if transaction.is_exposed {
@@ -73,7 +73,8 @@ impl ZoneLoss<'_> {
         let mut found: BTreeSet<Keys> = BTreeSet::new();
         for zone in &keyspace.policy.zones {
             let node = self
-                .machines
+                .sim
+                .cluster
                 .nodes
                 .iter()
                 .position(|machine| machine.zone == *zone);
@@ -123,7 +124,7 @@ impl ZoneLoss<'_> {
                 {
                     return Err(Violation::new(
                         "shard-keys",
-                        self.machines.now(),
+                        self.sim.now(),
                         format!("{key:?} is in shard {}", shard.0),
                     ));
                 }
@@ -145,10 +146,11 @@ impl ZoneLoss<'_> {
         keyspace: &Keyspace,
     ) -> Result<Result<TornReport, String>, Box<Violation>> {
         let clock = self
-            .machines
+            .sim
+            .cluster
             .nodes
             .get(node)
-            .map(|machine| machine.clock.now(self.machines.now()));
+            .map(|machine| machine.clock.now(self.sim.now()));
         let mut search = TornSearch::new(catalog, keyspace, clock.map_or(0, |now| now.wall_ms));
         while !search.queries().is_empty() {
             let requests = search

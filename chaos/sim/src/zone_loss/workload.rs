@@ -10,13 +10,14 @@ use meridian_core::api::request::{
 };
 use meridian_core::api::transaction::{Transaction, TransactionAction, TransactionComparison};
 use meridian_core::api::write::WriteIntent;
-use meridian_core::ids::{KeyspaceId, RequestId};
+use meridian_core::ids::KeyspaceId;
 use rand::rngs::SmallRng;
 
-use crate::machines::Machines;
+use crate::cluster::client_events::CallId;
 use crate::node::zone_id;
 use crate::rng::RandomDraws;
 use crate::scenario::Topology;
+use crate::simulation::ScriptSimulation;
 use crate::violation::{CheckerResult, Violation};
 
 /// A keyspace without hash tags.
@@ -70,9 +71,9 @@ pub(super) struct Workload {
     pub(super) is_zone_lost: bool,
     pub(super) transactions: Vec<Submitted>,
     /// The index of the transaction of each unanswered request.
-    pending: BTreeMap<RequestId, usize>,
+    pending: BTreeMap<CallId, usize>,
     /// The key of each unanswered read that checks an acknowledgment.
-    receipt_reads: BTreeMap<RequestId, Bytes>,
+    receipt_reads: BTreeMap<CallId, Bytes>,
 }
 
 impl Workload {
@@ -90,21 +91,21 @@ impl Workload {
     }
 
     /// Handles the responses, and starts a transaction.
-    pub(super) fn step(&mut self, machines: &mut Machines) -> CheckerResult {
-        self.check_receipt_reads(machines)?;
+    pub(super) fn step(&mut self, sim: &mut ScriptSimulation) -> CheckerResult {
+        self.check_receipt_reads(sim)?;
 
-        let answered = machines
+        let answered = sim
             .responses
             .extract_if(.., |id, _| self.pending.contains_key(id));
         for (id, result) in answered.collect::<Vec<_>>() {
             let index = self.pending.remove(&id).unwrap_or(usize::MAX);
             match (result, self.transactions.get_mut(index)) {
                 (Ok(Response::Transacted(result)), Some(done)) => {
-                    done.latency_ns = Some(machines.now() - done.started_ns);
-                    self.read_in_zones(machines, index, &result.zones)?;
+                    done.latency_ns = Some(sim.now() - done.started_ns);
+                    self.read_in_zones(sim, index, &result.zones)?;
                 }
                 (Err(_), Some(failed)) if self.is_running && failed.attempts < ATTEMPTS_MAX => {
-                    self.send(machines, index)?;
+                    self.send(sim, index)?;
                 }
                 (Ok(_) | Err(_), _) => {}
             }
@@ -112,9 +113,9 @@ impl Workload {
 
         // After the loss, the load only has to keep the surviving zones busy.
         if self.is_running && (!self.is_zone_lost || self.rng.chance(0.2)) {
-            let transaction = self.draw(machines);
+            let transaction = self.draw(sim);
             self.transactions.push(transaction);
-            self.send(machines, self.transactions.len() - 1)?;
+            self.send(sim, self.transactions.len() - 1)?;
         }
         Ok(())
     }
@@ -122,7 +123,7 @@ impl Workload {
     /// Reads the keys of an acknowledged transaction in those of `zones` that did not commit it.
     fn read_in_zones(
         &mut self,
-        machines: &mut Machines,
+        sim: &mut ScriptSimulation,
         index: usize,
         zones: &[ZoneId],
     ) -> CheckerResult {
@@ -140,16 +141,16 @@ impl Workload {
                     query: Query::Get { key: key.clone() },
                     session: None,
                 };
-                let id = machines.submit(node, Request::from(read))?;
+                let id = sim.submit(node, Request::from(read))?;
                 self.receipt_reads.insert(id, key.clone());
             }
         }
         Ok(())
     }
 
-    fn check_receipt_reads(&mut self, machines: &mut Machines) -> CheckerResult {
-        let now = machines.now();
-        let answered = machines
+    fn check_receipt_reads(&mut self, sim: &mut ScriptSimulation) -> CheckerResult {
+        let now = sim.now();
+        let answered = sim
             .responses
             .extract_if(.., |id, _| self.receipt_reads.contains_key(id));
 
@@ -163,7 +164,7 @@ impl Workload {
         Ok(())
     }
 
-    fn draw(&mut self, machines: &Machines) -> Submitted {
+    fn draw(&mut self, sim: &ScriptSimulation) -> Submitted {
         let zone = if self.rng.chance(0.7) {
             self.lost_zone
         } else {
@@ -212,9 +213,9 @@ impl Workload {
         let clocks = self
             .topology
             .nodes_of(zone)
-            .filter_map(|node| machines.nodes.get(node));
+            .filter_map(|node| sim.cluster.nodes.get(node));
         let stamp_ms = clocks
-            .map(|machine| machine.clock.stamp_ms(machines.now()))
+            .map(|machine| machine.clock.stamp_ms(sim.now()))
             .max();
         Submitted {
             protection,
@@ -232,18 +233,18 @@ impl Workload {
             is_exposed: zone == self.lost_zone && !self.is_zone_lost,
             latency_ns: None,
             zone,
-            started_ns: machines.now(),
+            started_ns: sim.now(),
             attempts: 0,
         }
     }
 
-    fn send(&mut self, machines: &mut Machines, index: usize) -> CheckerResult {
+    fn send(&mut self, sim: &mut ScriptSimulation, index: usize) -> CheckerResult {
         let Some(transaction) = self.transactions.get_mut(index) else {
             return Ok(());
         };
         let nodes: Vec<usize> = self.topology.nodes_of(transaction.zone).collect();
         let node = self.rng.pick(&nodes).copied().unwrap_or(0);
-        let catalog = machines.catalog(node).unwrap_or_default();
+        let catalog = sim.cluster.nodes.catalog_of(node).unwrap_or_default();
         let Some(keyspace) = catalog.keyspace_named(transaction.protection.keyspace()) else {
             return Ok(());
         };
@@ -256,7 +257,7 @@ impl Workload {
             1
         };
         let request = ShardRequest::Transact(Box::new(transaction.request.clone()), zones);
-        self.pending.insert(machines.submit(node, request)?, index);
+        self.pending.insert(sim.submit(node, request)?, index);
         Ok(())
     }
 }
