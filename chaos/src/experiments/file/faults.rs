@@ -5,7 +5,7 @@ use az::SaturatingAs;
 use serde::Deserialize;
 use toml::Spanned;
 
-use super::error::ParseError;
+use super::error::{ParseError, parse_in_range};
 use super::value_parsers::{LENGTH_MS_MAX, duration_ms, offset_ms, zone_indexes};
 use crate::experiments::experiment::{ClusterTopology, Fault, FaultTarget, FaultType};
 use meridian_core::catalog::Mode;
@@ -35,6 +35,8 @@ pub(super) enum RawTargetNames {
 pub(super) struct RawFault {
     at: Spanned<String>,
     r#for: Option<Spanned<String>>,
+    every: Option<Spanned<String>>,
+    times: Option<Spanned<usize>>,
     cut: Option<Spanned<Vec<String>>>,
     loss: Option<Spanned<Vec<String>>>,
     slow: Option<Spanned<Vec<String>>>,
@@ -63,17 +65,50 @@ enum DurationRule {
     Fixed(u64),
 }
 
+/// Returns each occurrence of each fault.
 pub(super) fn parse_faults(
     raw: &[Spanned<RawFault>],
     topology: &ClusterTopology,
 ) -> Result<Vec<Fault>, ParseError> {
-    if let Some(excess) = raw.get(FAULTS_MAX) {
-        return Err(ParseError::at(
-            excess,
-            format!("fault: an experiment can have at most {FAULTS_MAX} faults"),
-        ));
+    let mut faults = Vec::new();
+    for table in raw {
+        faults.extend(repeat(table, parse_fault(table, topology)?)?);
+        if faults.len() > FAULTS_MAX {
+            let message = format!("fault: an experiment can have at most {FAULTS_MAX} faults");
+            return Err(ParseError::at(table, message));
+        }
     }
-    raw.iter().map(|raw| parse_fault(raw, topology)).collect()
+    Ok(faults)
+}
+
+/// Returns the occurrences that `every` and `times` specify, starting with `first`.
+fn repeat(table: &Spanned<RawFault>, first: Fault) -> Result<Vec<Fault>, ParseError> {
+    let (every, times) = match (&table.get_ref().every, &table.get_ref().times) {
+        (None, None) => return Ok(vec![first]),
+        (Some(every), Some(times)) => (every, times),
+        (Some(_), None) | (None, Some(_)) => {
+            return Err(ParseError::at(
+                table,
+                "fault: a repeated fault needs both `every` and `times`",
+            ));
+        }
+    };
+
+    let every_ms = duration_ms("every", every)?;
+    if every_ms <= first.for_ms || every_ms > LENGTH_MS_MAX {
+        let message = format!(
+            "every: the interval must be longer than the fault ({} ms), and at most one hour",
+            first.for_ms
+        );
+        return Err(ParseError::at(every, message));
+    }
+
+    let times = parse_in_range("times", Some(times), 1, (1, FAULTS_MAX))?;
+    let occurrence = |nth: u64| Fault {
+        at_ms: first.at_ms + nth * every_ms,
+        ..first.clone()
+    };
+    Ok((0..).take(times).map(occurrence).collect())
 }
 
 fn parse_fault(

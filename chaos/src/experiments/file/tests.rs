@@ -32,6 +32,20 @@ fn ten_line_file_is_a_valid_experiment() {
     );
 }
 
+#[test]
+fn repeated_fault_occurs_at_each_interval() {
+    let experiment = parse("mine", &format!("{EXAMPLE}every = \"20s\"\ntimes = 3\n")).unwrap();
+    let periods = experiment
+        .faults
+        .iter()
+        .map(|fault| (fault.at_ms, fault.for_ms));
+    assert_eq!(
+        periods.collect::<Vec<_>>(),
+        [(5_000, 15_000), (25_000, 15_000), (45_000, 15_000)]
+    );
+    assert_eq!(experiment.length_ms, 70_000);
+}
+
 /// Replaces `line` in `EXAMPLE` with `replacement` and returns the parse error, or an empty string
 /// if the file is still valid.
 fn error_after_edit(line: &str, replacement: &str) -> String {
@@ -69,6 +83,26 @@ const INVALID_CASES: &[(&str, &str, &str)] = &[
         "line 9: kill: unknown target \"oslo2\", expected a node such as frankfurt1",
     ),
     ("for = \"15s\"", "", "line 7: fault: `for` is missing"),
+    (
+        "for = \"15s\"",
+        "for = \"1s\"\ntimes = 3",
+        "line 7: fault: a repeated fault needs both",
+    ),
+    (
+        "for = \"15s\"",
+        "for = \"2s\"\nevery = \"2s\"\ntimes = 3",
+        "line 11: every: the interval must be longer than the fault",
+    ),
+    (
+        "for = \"15s\"",
+        "for = \"1s\"\nevery = \"2s\"\ntimes = 0",
+        "line 12: times: 0 is not between 1 and 100",
+    ),
+    (
+        "for = \"15s\"",
+        "for = \"1s\"\nevery = \"1m\"\ntimes = 100",
+        "line 7: fault: the experiment would exceed the limit of one hour",
+    ),
     (
         "for = \"15s\"",
         "for = \"5000000000000h\"",
