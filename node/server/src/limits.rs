@@ -265,6 +265,9 @@ pub(crate) const WATCH_PAGE_BYTES: usize = 256 << 10;
 /// history within seconds, and a client that reconnects must not be behind it.
 pub(crate) const WATCH_ADVANCE_INTERVAL: Duration = Duration::from_secs(1);
 
+/// Maximum memory of the requests that wait for rounds of gets, to which no client is charged yet. Further gets take the general path.
+pub(crate) const ROUND_REQUESTS_BYTES_MAX: usize = 8 << 20;
+
 /// The number of gets per shard from which a call's batch is served by the round. Each shard's carrier costs one read.
 pub(crate) const ROUND_GETS_PER_SHARD_MIN: usize = 3;
 

@@ -7,11 +7,17 @@ use meridian_core::catalog::Sharding;
 use meridian_core::ids::KeyspaceId;
 use tokio::sync::oneshot;
 
-use super::{Cores, GetBatch, InboxItem};
+use super::{CoreSubmission, Cores, GetBatch, InboxItem};
 use crate::limits::CORE_REQUESTS_MAX;
+use crate::memory::Reservation;
 use crate::status::LocalStatus;
 
 impl Cores {
+    /// Returns the memory in which `batch` may wait for a round, if there is enough.
+    pub(crate) fn reserve_round(&self, batch: &[CoreSubmission]) -> Option<Reservation> {
+        self.context.request_memory.reserve_round(batch)
+    }
+
     /// Returns the value of each get that a round has served.
     pub(crate) async fn get_by_round(
         &self,

@@ -6,7 +6,8 @@ use meridian_core::api::request::Response;
 use meridian_core::limits::UNCOUNTED_VALUE_BYTES_MAX;
 
 use super::{CompletedRequest, CoreSubmission};
-use crate::memory::{BytePool, ClientBuffers, MemoryBudget};
+use crate::limits::ROUND_REQUESTS_BYTES_MAX;
+use crate::memory::{BytePool, ClientBuffers, MemoryBudget, Reservation};
 
 /// One gRPC stream or call may use the response budget divided by this number, so that a client that
 /// stops reading does not block the reads of all others.
@@ -19,6 +20,7 @@ pub(crate) struct RequestMemory {
     limit: Option<usize>,
     writes: BytePool,
     responses: BytePool,
+    rounds: BytePool,
 }
 
 impl RequestMemory {
@@ -27,6 +29,7 @@ impl RequestMemory {
             limit: budget.limit_bytes().map(|_| budget.request_bytes()),
             writes: BytePool::default(),
             responses: BytePool::default(),
+            rounds: BytePool::default(),
         }
     }
 
@@ -52,6 +55,12 @@ impl RequestMemory {
             .deliver();
         }
         submissions
+    }
+
+    /// Reserves the memory of requests that wait for a round of gets, with or without a memory limit.
+    pub(super) fn reserve_round(&self, batch: &[CoreSubmission]) -> Option<Reservation> {
+        let bytes = size_of_val(batch) + batch.iter().map(CoreSubmission::bytes).sum::<usize>();
+        self.rounds.try_reserve(bytes, ROUND_REQUESTS_BYTES_MAX)
     }
 
     /// Releases the memory of a completed write, or counts the value that a read of one key returns.

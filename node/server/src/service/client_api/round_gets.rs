@@ -98,13 +98,16 @@ impl KvService {
     pub(super) fn submit(&self, scope: &RequestScope<'_>, batch: Vec<CoreSubmission>) {
         let is_worthwhile = has_rounds(scope)
             && batch.len() >= ROUND_GETS_PER_SHARD_MIN * usize::from(scope.keyspace.shards);
-        let gets = || {
+        let gets = || -> Option<Vec<_>> {
             batch
                 .iter()
                 .map(|submission| RoundGet::of(read_of(submission)?))
                 .collect()
         };
-        let Some(gets) = is_worthwhile.then(gets).flatten() else {
+        let memory = is_worthwhile
+            .then(|| self.calls.cores.reserve_round(&batch))
+            .flatten();
+        let Some((gets, memory)) = memory.and_then(|memory| Some((gets()?, memory))) else {
             return self.calls.cores.submit(batch);
         };
 
@@ -122,6 +125,7 @@ impl KvService {
             let unserved =
                 values.filter_map(|(submission, value)| complete(submission, value, submitted));
             cores.submit(unserved.collect());
+            drop(memory);
         });
     }
 
