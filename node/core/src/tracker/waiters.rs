@@ -195,12 +195,25 @@ impl WaiterTable {
         let earliest_ns = transfer_time
             .mono_ns
             .saturating_sub(1_000 * crate::time::MS);
+        let deciding_group = |waiter: &Waiter| {
+            let WaitReason::Internal(InternalWait::Commit(CommitWait::Decision { group, .. })) =
+                waiter.reason
+            else {
+                return None;
+            };
+            Some(group)
+        };
         let will_end = |waiter: &&Waiter| {
-            if let WaitReason::Internal(InternalWait::Commit(CommitWait::Decision {
-                group, ..
-            })) = waiter.reason
-            {
+            if let Some(group) = deciding_group(waiter) {
                 return leads(group);
+            }
+            // This wait ends with its commit, which only a decision can keep beyond the request's deadline.
+            if let WaitReason::Internal(InternalWait::Commit(CommitWait::LevelCommit(commit))) =
+                &waiter.reason
+            {
+                let mut deciding = self.by_ticket.values().filter_map(deciding_group);
+                return commit.deadline_ns >= earliest_ns
+                    || deciding.any(|group| group == commit.anchor);
             }
             // A deadline of 0 ends the wait at the next tick.
             waiter.deadline_ns == 0
