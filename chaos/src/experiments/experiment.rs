@@ -21,6 +21,8 @@ pub struct Experiment {
     pub topology: ClusterTopology,
     /// The duration of the load and the fault schedule.
     pub length_ms: u64,
+    /// Whether a killed process loses the data that it has not fsynced.
+    pub has_power_loss: bool,
     /// The client workload.
     pub load: ExperimentLoad,
     /// The keyspaces to test. Each gets a separate run with the same faults.

@@ -187,7 +187,7 @@ impl<'a> KillExperiment<'a> {
                 let Some(disk) = self.disks.get_mut(&node.name) else {
                     return Ok(());
                 };
-                let lost = crash_disk(disk, rng).map_err(|error| {
+                let lost = disk.lose_power(rng).map_err(|error| {
                     format!("cannot remount the disk of {}: {error}", node.name)
                 })?;
                 self.lost.writes += lost.writes;
@@ -253,19 +253,6 @@ impl<'a> KillExperiment<'a> {
         }
         Ok(violations)
     }
-}
-
-/// Discards changes that were not fsynced. In half of the crashes all of them are lost. Otherwise a
-/// random part of them survives in each file and directory.
-fn crash_disk(disk: &mut LossyDisk, rng: &mut SmallRng) -> std::io::Result<LostChanges> {
-    let lose_all = rng.random_bool(0.5);
-    disk.crash(|changes| {
-        if lose_all {
-            0
-        } else {
-            rng.random_range(0..=changes)
-        }
-    })
 }
 
 fn keep_logs(from: &Path, to: &Path) -> std::io::Result<()> {

@@ -58,6 +58,8 @@ struct RawFile {
     nodes: Option<Spanned<u16>>,
     delay: Option<Spanned<String>>,
     #[serde(default)]
+    power_loss: bool,
+    #[serde(default)]
     link: Vec<RawLink>,
     #[serde(default)]
     load: RawLoad,
@@ -156,6 +158,7 @@ fn build_experiment(
         name: name.to_owned(),
         about: raw.about.clone(),
         text: text.to_owned(),
+        has_power_loss: raw.power_loss,
         keyspaces,
         load,
         topology,

@@ -84,6 +84,11 @@ const INVALID_CASES: &[(&str, &str, &str)] = &[
     ),
     ("for = \"15s\"", "", "line 7: fault: `for` is missing"),
     (
+        "[load]",
+        "power-loss = \"yes\"\n[load]",
+        "line 3: invalid type",
+    ),
+    (
         "for = \"15s\"",
         "for = \"1s\"\ntimes = 3",
         "line 7: fault: a repeated fault needs both",

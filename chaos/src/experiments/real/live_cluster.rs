@@ -11,6 +11,7 @@ use super::backend::ClusterBackend;
 use super::error_text;
 use super::fault_timeline::TimelineStep;
 use super::keyspace_setup::KEYSPACE;
+use super::power_loss::PowerLossDisks;
 use super::zone_links::ZoneLinks;
 use crate::experiments::experiment::{Experiment, FaultTarget};
 
@@ -20,6 +21,8 @@ const ADMIN_TIMEOUT: Duration = Duration::from_secs(2);
 /// The running nodes of an experiment, and the faults that currently affect them.
 pub(super) struct LiveCluster<S> {
     pub(super) backend: S,
+    /// Follows `backend`, so that the nodes stop before their disks are unmounted.
+    pub(super) disks: Option<PowerLossDisks>,
     nodes: Vec<String>,
     links: ZoneLinks,
     admin: Admin,
@@ -40,6 +43,7 @@ impl<S: ClusterBackend> LiveCluster<S> {
             links: ZoneLinks::new(zones, experiment),
             admin,
             backend,
+            disks: None,
             affected: BTreeMap::new(),
             down: BTreeSet::new(),
             paused: BTreeSet::new(),
@@ -122,7 +126,12 @@ impl<S: ClusterBackend> LiveCluster<S> {
         // A killed node is no longer paused, and must not be resumed later.
         self.paused.retain(|node| !alive.contains(node));
         self.affected.insert(fault, nodes);
-        self.backend.kill(&self.node_names(&alive))
+
+        let names = self.node_names(&alive);
+        self.backend.kill(&names)?;
+        self.disks
+            .as_mut()
+            .map_or(Ok(()), |disks| disks.lose_power(&names))
     }
 
     fn node_names(&self, nodes: &[usize]) -> Vec<String> {

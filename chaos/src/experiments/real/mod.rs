@@ -26,6 +26,7 @@ mod live_cluster;
 mod load;
 mod op_classifier;
 mod orphaned_nodes;
+mod power_loss;
 mod processes;
 pub(super) mod soak;
 mod verdicts;
@@ -94,14 +95,13 @@ impl RealTrial<'_> {
         eprintln!("{}: {message}", self.keyspace.label);
     }
 
-    /// Runs the experiment for this keyspace on the nodes of `backend`, which must already be
+    /// Runs the experiment for this keyspace on the nodes of `cluster`, which must already be
     /// serving requests.
     async fn run_on(
         &self,
-        backend: impl ClusterBackend,
+        mut cluster: LiveCluster<impl ClusterBackend>,
         steps: Vec<(u64, TimelineStep)>,
     ) -> Result<KeyspaceRun, String> {
-        let mut cluster = LiveCluster::new(self.experiment, backend).await?;
         let clients = cluster.clients(OPERATION_TIMEOUT).await?;
         Box::pin(keyspace_setup::create(
             self.keyspace,

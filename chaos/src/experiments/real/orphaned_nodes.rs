@@ -6,6 +6,7 @@
 //! such processes are killed.
 
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use rustix::process::{Pid, Signal, kill_process};
 
@@ -36,9 +37,25 @@ pub(in crate::experiments) fn kill_all() -> Result<usize, String> {
             // It is not an error if the process has exited in the meantime.
             killed += usize::from(kill_process(pid, Signal::KILL).is_ok());
         }
+        unmount_disks(&dir)?;
         std::fs::remove_dir_all(&dir).map_err(error_text)?;
     }
     Ok(killed)
+}
+
+/// Detaches the FUSE file systems in `dir`, whose process has ended.
+fn unmount_disks(dir: &Path) -> Result<(), String> {
+    let mounts = std::fs::read_to_string("/proc/mounts").map_err(error_text)?;
+    let points = mounts
+        .lines()
+        .filter_map(|line| line.strip_prefix("lossy ")?.split(' ').next());
+    for point in points.filter(|point| Path::new(point).starts_with(dir)) {
+        let status = Command::new("umount").args(["--lazy", point]).status();
+        if !status.map_err(error_text)?.success() {
+            return Err(format!("cannot unmount {point}; run fusermount -u on it"));
+        }
+    }
+    Ok(())
 }
 
 fn find_abandoned_dirs(parent: &Path) -> Vec<PathBuf> {

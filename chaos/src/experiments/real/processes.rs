@@ -10,6 +10,8 @@ use meridian_cluster::{Cluster, ClusterConfig};
 
 use super::backend::ClusterBackend;
 use super::fault_timeline::schedule_steps;
+use super::live_cluster::LiveCluster;
+use super::power_loss::PowerLossDisks;
 use super::{RealTrial, error_text, orphaned_nodes, until_interrupted};
 use crate::experiments::experiment::ClusterTopology;
 use crate::experiments::outcome::KeyspaceRun;
@@ -26,13 +28,24 @@ impl RealTrial<'_> {
         let dir = orphaned_nodes::create_owned_dir()?;
         until_interrupted(async {
             self.print_status("starting the nodes");
-            let cluster = start_cluster(&self.experiment.topology, dir.path(), program).await?;
+            let cluster = create_cluster(&self.experiment.topology, dir.path(), program)?;
+            let disks = self
+                .experiment
+                .has_power_loss
+                .then(|| PowerLossDisks::mount(&cluster, self.seed))
+                .transpose()?;
+
+            // After an error, the nodes are dropped before the disks.
+            let mut nodes = cluster;
+            nodes.start_all().await?;
+            let mut cluster = LiveCluster::new(self.experiment, nodes).await?;
+            cluster.disks = disks;
             self.run_on(cluster, steps).await
         })
     }
 }
 
-async fn start_cluster(
+fn create_cluster(
     topology: &ClusterTopology,
     dir: &Path,
     program: Option<PathBuf>,
@@ -48,9 +61,20 @@ async fn start_cluster(
         core_threads: 1,
         first_subnet: std::process::id().to_le_bytes()[0],
     })?;
-    let mut cluster = cluster.allow_faults();
-    cluster.start_all().await?;
-    Ok(cluster)
+    Ok(cluster.allow_faults())
+}
+
+/// Removes the contents of `dir`, which may be a mount point.
+fn empty_directory(dir: &Path) -> std::io::Result<()> {
+    for entry in std::fs::read_dir(dir)? {
+        let path = entry?.path();
+        if path.is_dir() {
+            std::fs::remove_dir_all(path)?;
+        } else {
+            std::fs::remove_file(path)?;
+        }
+    }
+    std::fs::File::open(dir)?.sync_all()
 }
 
 impl ClusterBackend for Cluster {
@@ -83,9 +107,7 @@ impl ClusterBackend for Cluster {
         let mut restarted: Vec<TopologyNode> = self.topology.nodes();
         restarted.retain(|node| nodes.contains(&node.name));
         for node in restarted.iter().filter(|_| wipe_disks) {
-            let data = self.data_dir(&node.name);
-            std::fs::remove_dir_all(&data).map_err(error_text)?;
-            std::fs::create_dir_all(&data).map_err(error_text)?;
+            empty_directory(&self.data_dir(&node.name)).map_err(error_text)?;
         }
         self.start_several(&restarted).await
     }

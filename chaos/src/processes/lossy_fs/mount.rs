@@ -19,6 +19,7 @@ use fuser::{
     ReplyWrite, Request, TimeOrNow, WriteFlags,
 };
 use parking_lot::Mutex;
+use rand::Rng;
 
 use super::disk::{DiskError, InMemoryDisk, Inode, InodeAttributes, LostChanges, TOTAL_BYTES};
 
@@ -89,6 +90,19 @@ impl LossyDisk {
         let lost = self.disk.lock().crash(keep);
         self.attach()?;
         Ok(lost)
+    }
+
+    /// Crashes the disk. Half of the time, all unsynced changes are lost. Otherwise a random part of them survives in each file and
+    /// directory.
+    pub fn lose_power(&mut self, rng: &mut impl Rng) -> io::Result<LostChanges> {
+        let loses_all = rng.random_bool(0.5);
+        self.crash(|changes| {
+            if loses_all {
+                0
+            } else {
+                rng.random_range(0..=changes)
+            }
+        })
     }
 }
 

@@ -126,3 +126,22 @@ fn experiment_that_cannot_run_prints_the_error_and_a_reproduce_command() {
         "{last}"
     );
 }
+
+#[test]
+fn experiment_with_repeated_power_losses_keeps_every_write() {
+    if let Some(reason) = meridian_chaos::processes::lossy_fs::unavailable_reason() {
+        println!("SKIPPED: no file system of our own can be mounted here: {reason}");
+        return;
+    }
+    let file = tempfile::NamedTempFile::with_suffix(".toml").unwrap();
+    let text = r#"about = "Power losses"
+        zones = ["a"]
+        power-loss = true
+        length = "12s"
+        keyspace = [{ mode = "async", hold = ["durable"] }]
+        fault = [{ at = "2s", kill = "all", for = "500ms", every = "4s", times = 2 }]"#;
+    std::fs::write(&file, text).unwrap();
+
+    let output = run_kv_chaos(&format!("run {} --on local", file.path().display()));
+    assert!(output.status.success(), "{output:?}");
+}

@@ -19,6 +19,11 @@ fn adapt_to_cluster(
     cluster: &ContainerCluster,
     experiment: &Experiment,
 ) -> Result<Experiment, String> {
+    if experiment.has_power_loss {
+        return Err(
+            "power-loss is not supported on containers; use --on sim or --on local".to_owned(),
+        );
+    }
     let is_disk_loss = |kind: &FaultType| matches!(kind, FaultType::LoseDisk(_));
     if experiment
         .faults

@@ -27,6 +27,7 @@ use meridian_client::proto::admin::v1 as admin;
 use super::backend::ClusterBackend;
 use super::fault_timeline::{TimelineStep, schedule_steps};
 use super::keyspace_setup::KEYSPACE;
+use super::live_cluster::LiveCluster;
 use super::{POLL_INTERVAL, READY_TIMEOUT, RealTrial, error_text, until_interrupted};
 use crate::experiments::outcome::KeyspaceRun;
 use cluster::ContainerCluster;
@@ -78,7 +79,8 @@ impl RealTrial<'_> {
             cluster,
             undo_log,
         };
-        self.run_on(backend, steps).await
+        self.run_on(LiveCluster::new(self.experiment, backend).await?, steps)
+            .await
     }
 }
 
