@@ -158,6 +158,9 @@ struct CommonArgs {
     /// Whether the nodes serve linearizable gets by the round: by-seed, always or never.
     #[arg(long, default_value = "by-seed")]
     get_rounds: ScenarioToggle,
+    /// Whether clients use bounds, collections, reservations, retries, strict zones and other optional features: by-seed, always or never.
+    #[arg(long, default_value = "by-seed")]
+    features: ScenarioToggle,
     /// The kind of run. `witness` and `disaster` use a sync keyspace, whatever --mode is.
     #[arg(long, value_enum, default_value_t)]
     scenario: ScenarioKind,
@@ -260,6 +263,7 @@ impl CommonArgs {
             steady: self.steady,
             early_end: self.early_end,
             get_rounds: self.get_rounds,
+            features: self.features,
             kind: self.scenario,
             injected_bugs,
         }

@@ -41,6 +41,7 @@ pub mod node;
 pub mod operator_plan;
 pub mod parallel_seeds;
 pub mod replication_lag;
+pub mod request_kinds;
 pub mod rng;
 mod round_gets;
 pub mod run;

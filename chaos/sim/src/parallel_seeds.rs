@@ -170,6 +170,9 @@ impl RunStats {
         self.backups.restored += other.backups.restored;
         self.simulated_ns += other.simulated_ns;
         self.settled_ns = self.settled_ns.max(other.settled_ns);
+        for (name, count) in &other.features {
+            *self.features.entry(name).or_default() += count;
+        }
         for (name, count) in &other.transactions {
             *self.transactions.entry(name).or_default() += count;
         }
@@ -272,6 +275,12 @@ impl RunStats {
                 self.settled_ns / crate::rng::MS
             ),
         ];
+        let features: Vec<_> = self
+            .features
+            .iter()
+            .map(|(name, count)| format!("{name}={count}"))
+            .collect();
+        lines.extend((!features.is_empty()).then(|| format!("features: {}", features.join(" "))));
         lines.extend((self.recoveries.runs > 0).then(|| self.recoveries.to_string()));
         lines.extend((self.zone_losses.losses() > 0).then(|| self.zone_losses.to_string()));
         lines

@@ -104,7 +104,7 @@ impl RunReport {
             .map_or_else(String::new, |bug| format!(" --plant {}", bug.name()));
         Some(format!(
             "FAIL seed={seed} topology={topology} check={check} at_ms={at} commit={commit} reproduce: kv-chaos sim --seed \
-             {seed} --seconds {seconds} --topology {topology} --mode {mode}{alters}{members}{backups}{retires}{caches}{corruption}{plant_flag}{wan}{deaths}{splits}{steady}{early_end}{get_rounds}{kind}",
+             {seed} --seconds {seconds} --topology {topology} --mode {mode}{alters}{members}{backups}{retires}{caches}{corruption}{plant_flag}{wan}{deaths}{splits}{steady}{early_end}{get_rounds}{features}{kind}",
             kind = match self.options.kind {
                 ScenarioKind::Ordinary => String::new(),
                 kind @ (ScenarioKind::Witness
@@ -145,6 +145,7 @@ impl RunReport {
             steady = format_flag("steady", self.options.steady),
             early_end = format_flag("early-end", self.options.early_end),
             get_rounds = format_flag("get-rounds", self.options.get_rounds),
+            features = format_flag("features", self.options.features),
             caches = format_flag("caches", self.options.caches),
             corruption = format_flag("corruption", self.options.corruption),
         ))

@@ -12,6 +12,7 @@ use crate::keyspace_history::PolicyChangeCounts;
 use crate::mark_counts::MarkCounts;
 use crate::nemesis::FaultKind;
 use crate::replication_lag::EffectArrivals;
+use crate::request_kinds::RequestKinds;
 use crate::trace::TraceWriter;
 use crate::transact::anomaly_checks::TxnRecord;
 use crate::violation::Violation;
@@ -61,6 +62,10 @@ pub struct RunStats {
     pub alters: PolicyChangeCounts,
     /// Statistics about the backups.
     pub backups: BackupCounts,
+    /// The number of successful operations of each optional workload.
+    pub features: BTreeMap<&'static str, u64>,
+    /// The kinds of requests that were sent.
+    pub requests: RequestKinds,
     /// Number of locks that clients acquired.
     pub locks: u64,
     /// Number of cached keys whose value was found to have changed, and that an invalidation

@@ -51,6 +51,7 @@ mod placement;
 mod promotions;
 mod quorum_recovery;
 mod registers;
+pub mod residency;
 mod results;
 mod sessions;
 mod shard_keys;

@@ -12,6 +12,7 @@ use super::client_events::{CallId, ClientEvent, Signal};
 use super::event::Event;
 use super::node_disks::node_disks;
 use super::reads::{ReadTask, serve_delayed_reads};
+use crate::checkers::residency::check_foreign_message;
 use crate::node::NextCoreStep;
 use crate::rng::{MS, RandomDraws};
 use crate::violation::{CheckerResult, Violation};
@@ -191,6 +192,15 @@ impl Cluster {
             .transmit(self.queue.now(), &mut message)?;
         }
 
+        if self
+            .foreign_zones
+            .contains(&self.scenario.topology.zone_of(to))
+        {
+            check_foreign_message(self.now(), to, &message)?;
+        }
+        if let PeerMessage::Forward { request, .. } = &message {
+            self.stats.requests.record(request);
+        }
         self.stats.messages += 1;
         self.receive_condition(from, to)?;
         let cores = usize::try_from(self.scenario.cores).unwrap_or(1);
@@ -260,6 +270,7 @@ impl Cluster {
         let Some(machine) = self.nodes.get(node) else {
             return Ok(());
         };
+        self.stats.requests.record(&request.body);
         let deadline_ns = machine.clock.now(self.queue.now()).mono_ns + timeout_ns;
         self.push_input(
             node,

@@ -1,9 +1,15 @@
 //! Queries about the keyspace that the workloads use, which alters, splits and promotions replace.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use meridian_core::catalog::{Catalog, Mode, Policy};
+use bytes::Bytes;
+use meridian_causal::SiblingSet;
+use meridian_core::api::request::{Query, ReadResult, ScanFilter};
+use meridian_core::catalog::{Catalog, Mode, Policy, Sharding};
 use meridian_core::ids::{KeyspaceId, ShardId};
+use meridian_core::reads;
+use meridian_core::store::keys::{ShardMetaKey, ShardPrefix};
 
 use super::nodes::Nodes;
 use crate::keyspace_history::KeyspaceLineage;
@@ -63,6 +69,58 @@ impl KeyspaceView<'_> {
         all.filter(holds).collect()
     }
 
+    /// Reads all live keys from the disks of one zone, with the losers of conflicts.
+    pub(crate) fn stored_keys(&self) -> Result<BTreeMap<Bytes, SiblingSet>, String> {
+        let mut zones = self
+            .zones()
+            .into_iter()
+            .filter(|zone| !self.is_mirror_zone(*zone));
+        let node = zones
+            .find_map(|zone| self.nodes.in_zone(zone).first().copied())
+            .unwrap_or(0);
+
+        let mut stored = BTreeMap::new();
+        for shard in (0..self.shards()).map(ShardId) {
+            let machine = self.nodes.get(self.replica_node(node, shard));
+            let mut next = Some(Bytes::new());
+            while let Some((from, machine)) = next.take().zip(machine) {
+                let (engine, sharding) = (
+                    machine.disk.engine().as_ref(),
+                    Sharding::by_key(self.shards()),
+                );
+                let page = reads::serve(
+                    engine,
+                    self.lineage.serving(),
+                    sharding,
+                    &scan_query(shard, from),
+                );
+                if let ReadResult::Page { keys, more } =
+                    page.map_err(|error| format!("{shard:?} is unreadable: {error}"))?
+                {
+                    next = next_page(&keys, more);
+                    stored.extend(keys);
+                }
+            }
+        }
+        Ok(stored)
+    }
+
+    /// Returns the index of the last applied entry for each shard on each node.
+    pub(crate) fn applied_indexes(&self) -> Vec<Option<u64>> {
+        let keyspace = self.lineage.serving();
+        let prefixes = (0..self.shards()).map(|shard| ShardPrefix {
+            keyspace,
+            shard: ShardId(shard),
+        });
+        let read_indexes = |prefix| {
+            self.nodes.iter().map(move |machine| {
+                let meta = ShardMetaKey::load_latest(machine.disk.engine().as_ref(), prefix);
+                Some(meta.ok()??.applied)
+            })
+        };
+        prefixes.flat_map(read_indexes).collect()
+    }
+
     /// Returns the index of the keyspace's home zone, which accepts the writes of a `snapshot`
     /// keyspace.
     pub(crate) fn home_zone(&self) -> Option<usize> {
@@ -107,4 +165,22 @@ impl KeyspaceView<'_> {
         let own = in_zone.iter().find(|holder| **holder == node);
         own.or(in_zone.first()).copied()
     }
+}
+
+/// Returns the query for a page of the live keys of `shard`.
+pub(crate) const fn scan_query(shard: ShardId, from: Bytes) -> Query {
+    Query::Scan {
+        shard,
+        from,
+        to: None,
+        limit: 100,
+        filter: ScanFilter::Live,
+        keys_only: false,
+    }
+}
+
+/// Returns the key at which the page after `keys` starts.
+pub(crate) fn next_page(keys: &[(Bytes, SiblingSet)], has_more: bool) -> Option<Bytes> {
+    let (last, _) = keys.last().filter(|_| has_more)?;
+    Some([last.as_ref(), &[0]].concat().into())
 }

@@ -30,6 +30,7 @@ mod stale_disks;
 mod value_damage;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 
 use meridian_core::catalog::{Catalog, Keyspace};
@@ -110,6 +111,8 @@ pub(crate) struct Cluster {
     /// The node and the start number of a tick that the workloads are being told about.
     ticking: Option<(usize, u64)>,
     pub(crate) latest_backup: Option<CompletedBackup>,
+    /// The zones that must not see the data of `checkers::residency`.
+    pub(crate) foreign_zones: Range<usize>,
     pub(crate) damage: value_damage::ValueDamage,
     /// The paused nodes, each with the time at which it resumes.
     paused: BTreeMap<usize, u64>,
@@ -181,6 +184,7 @@ impl Cluster {
 
             damage: value_damage::ValueDamage::new(streams),
             latest_backup: None,
+            foreign_zones: 0..0,
             paused: BTreeMap::new(),
             arrivals: (!scenario.script.is_empty()).then(EffectArrivals::default),
             scenario,

@@ -36,6 +36,8 @@ const STALE_ROUTE_EVERY: u64 = 8;
 pub(crate) struct Target {
     pub(crate) keyspace: KeyspaceId,
     pub(crate) mode: Mode,
+    /// Whether several zones accept writes independently. With default settings, a server then rejects bounds and leases.
+    pub(crate) has_several_writers: bool,
     pub(crate) zone: usize,
     pub(crate) logs: ShardLogIds,
 }
@@ -80,6 +82,7 @@ pub(crate) fn translate(
     let target = Target {
         keyspace: keyspace.id,
         mode: keyspace.policy.mode,
+        has_several_writers: keyspace.policy.mode == Mode::Async && keyspace.policy.zones.len() > 1,
         zone,
         logs,
     };

@@ -57,6 +57,8 @@ const MIXED_VERSIONS_SHARE: f64 = 0.3;
 const WIPE_STREAM: u64 = 28;
 /// The fraction of seeds in which clients have caches.
 const CACHES_SHARE: f64 = 0.2;
+/// The fraction of seeds that have an optional client feature.
+const FEATURE_SHARE: f64 = 0.25;
 /// The fraction of seeds in which gets are served by the round.
 const GET_ROUNDS_SHARE: f64 = 0.4;
 /// The fraction of seeds in which value log files (which store large values) are corrupted.
@@ -161,6 +163,10 @@ pub struct Scenario {
     pub has_caches: bool,
     /// Whether the nodes serve linearizable gets by the round.
     pub has_get_rounds: bool,
+    /// Decides [`Self::has_feature`].
+    pub features: ScenarioToggle,
+    /// Whether the keyspace of `workloads::strict_zones` lacks that setting, which tests its checker.
+    pub omits_strict_zones: bool,
     /// Whether bytes in value log files are flipped, on one node at a time.
     pub has_corruption: bool,
     /// Whether the faults and setting changes of `workloads::faults::wan` occur.
@@ -215,6 +221,14 @@ impl Scenario {
         !self.script.is_empty() || self.workload.mix.is_some()
     }
 
+    /// Returns whether the run has the optional client feature `name`, which the seed draws separately from the others.
+    pub fn has_feature(&self, name: &str) -> bool {
+        let by_seed = RngStreams::new(self.seed)
+            .stream(name, u64::MAX)
+            .chance(FEATURE_SHARE);
+        self.features.resolve(by_seed) && !self.is_experiment()
+    }
+
     /// Returns whether `node` is in the witness zone.
     pub fn is_witness(&self, node: usize) -> bool {
         self.witness_zone == Some(self.topology.zone_of(node))
@@ -231,10 +245,20 @@ impl Scenario {
     /// Generates the scenario for `options.seed`.
     pub fn draw(options: &RunOptions) -> Self {
         match options.kind {
-            ScenarioKind::Ordinary if steady::is_steady(options) => {
-                steady::without_faults(Self::draw_ordinary(options))
+            ScenarioKind::Ordinary => {
+                let mut scenario = Self::draw_ordinary(options);
+                if scenario.has_feature("collections") {
+                    scenario.injected_bugs.tiny_collections = meridian_storage::BugSwitch::ON;
+                }
+                if scenario.has_caches && scenario.has_feature("history") {
+                    scenario.bounds.watch_bytes = ConfigurableLimits::default().watch_bytes;
+                }
+                if steady::is_steady(options) {
+                    steady::without_faults(scenario)
+                } else {
+                    scenario
+                }
             }
-            ScenarioKind::Ordinary => Self::draw_ordinary(options),
             ScenarioKind::Witness => witness::with_witness(Self::draw_ordinary(&RunOptions {
                 mode: Mode::Sync,
                 ..*options
@@ -411,6 +435,8 @@ impl Scenario {
                 .resolve(streams.stream("scenario.backups", 0).chance(BACKUPS_SHARE))
                 .then_some(BACKUP_PAUSE_NS),
             has_caches,
+            features: options.features,
+            omits_strict_zones: false,
             has_get_rounds: options.get_rounds.resolve(
                 streams
                     .stream("scenario.get_rounds", 0)

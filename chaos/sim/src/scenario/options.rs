@@ -42,6 +42,8 @@ pub struct RunOptions {
     pub early_end: ScenarioToggle,
     /// Whether the nodes serve linearizable gets by the round.
     pub get_rounds: ScenarioToggle,
+    /// Whether the run has the optional client features, such as bounds and retries. By seed, each is drawn separately.
+    pub features: ScenarioToggle,
     /// The kind of run.
     pub kind: ScenarioKind,
     /// The deliberate bugs that are enabled on every node, to verify that the checkers detect them.
@@ -68,6 +70,7 @@ impl RunOptions {
             steady: ScenarioToggle::Never,
             early_end: ScenarioToggle::Never,
             get_rounds: ScenarioToggle::Never,
+            features: ScenarioToggle::Never,
             kind: ScenarioKind::Ordinary,
             injected_bugs: InjectedBugs::default(),
         }

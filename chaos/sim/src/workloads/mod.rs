@@ -3,6 +3,7 @@
 //! Each is a [`Workload`] in files of its own, and has one line in [`ordinary`].
 
 mod backups;
+mod bounds;
 mod caches;
 mod counters;
 mod faults;
@@ -10,6 +11,7 @@ mod key_value;
 mod locks;
 mod operator;
 pub(crate) mod port;
+mod reservations;
 mod transactions;
 mod users;
 mod watchers;
@@ -42,5 +44,7 @@ pub(crate) fn ordinary(scenario: &Scenario) -> Vec<Box<dyn Workload>> {
         Box::new(faults::quotas::Quota),
         Box::new(faults::node_loads::NodeLoads),
         Box::new(backups::Backups::new(scenario)),
+        Box::new(bounds::Bounds::new(scenario)),
+        Box::new(reservations::Reservations::new(scenario)),
     ]
 }

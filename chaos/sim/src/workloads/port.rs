@@ -1,7 +1,10 @@
 //! A workload's access to the cluster.
 
+use meridian_causal::OpId;
 use meridian_core::api::request::Request;
 use meridian_core::catalog::{Keyspace, Mode};
+use rand::Rng;
+use rand::rngs::SmallRng;
 
 use crate::cluster::Cluster;
 use crate::cluster::client_events::{CallId, ClientEvent, Owner, Route};
@@ -81,6 +84,35 @@ impl Port<'_> {
         let nodes = &self.cluster.nodes;
         let machine = nodes.get(nodes.first_in(zone));
         machine.map_or(0, |machine| machine.clock.stamp_ms(self.now()))
+    }
+
+    pub(crate) fn new_op_id(&self, zone: usize, rng: &mut SmallRng) -> OpId {
+        OpId {
+            stamp_ms: self.stamp_ms(zone),
+            id: rng.random(),
+        }
+    }
+
+    /// Returns a random zone that stores the keyspace, unless it is to be lost.
+    pub(crate) fn pick_zone(&self, rng: &mut SmallRng) -> usize {
+        let (mut zones, lost) = (
+            self.cluster.keyspace().zones(),
+            self.cluster.scenario.retirement,
+        );
+        zones.retain(|zone| {
+            lost.is_none_or(|plan| plan.zone != *zone)
+                && !self.cluster.nodes.in_zone(*zone).is_empty()
+        });
+        rng.pick(&zones).copied().unwrap_or(0)
+    }
+
+    pub(crate) fn pick_node(&self, zone: usize, rng: &mut SmallRng) -> usize {
+        self.cluster.nodes.pick_in(zone, rng.index(60))
+    }
+
+    /// Counts a successful operation of an optional workload, for the report.
+    pub(crate) fn count(&mut self, feature: &'static str) {
+        *self.cluster.stats.features.entry(feature).or_default() += 1;
     }
 
     /// Sets a timer, whose number has a meaning only for the workload.

@@ -15,6 +15,7 @@ use meridian_core::reads;
 
 use crate::checkers::{FinalClusterState, RecoveredWrites, ReplicaState, check_own_key};
 use crate::cluster::Cluster;
+use crate::cluster::keyspace::{next_page, scan_query};
 use crate::history::{Operation, OperationHistory, OperationOutcome};
 use crate::node::zone_id;
 use crate::violation::{CheckerResult, Violation};
@@ -134,14 +135,7 @@ impl FinalStateReader<'_> {
     fn scan_shard(&self, node: usize, shard: ShardId, state: &mut ReplicaState) -> CheckerResult {
         let mut from = Bytes::new();
         loop {
-            let query = Query::Scan {
-                shard,
-                from,
-                to: None,
-                limit: 100,
-                filter: ScanFilter::Live,
-                keys_only: false,
-            };
+            let query = scan_query(shard, from);
             let ReadResult::Page { keys, more } = self.query_engine(node, &query)? else {
                 return Ok(());
             };
@@ -153,12 +147,12 @@ impl FinalStateReader<'_> {
                     self.cluster.keyspace().shards(),
                 )?;
             }
-            let Some((last, _)) = keys.last().filter(|_| more) else {
-                record_page(keys, state);
+            let next = next_page(&keys, more);
+            record_page(keys, state);
+            let Some(next) = next else {
                 return Ok(());
             };
-            from = [last.as_ref(), &[0]].concat().into();
-            record_page(keys, state);
+            from = next;
         }
     }
 

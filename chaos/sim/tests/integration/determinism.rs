@@ -34,6 +34,7 @@ fn record_trace(seed: u64, alters: ScenarioToggle, topology: Topology) -> Vec<u8
         steady: ScenarioToggle::Never,
         early_end: ScenarioToggle::Never,
         get_rounds: ScenarioToggle::BySeed,
+        features: ScenarioToggle::BySeed,
         kind: ScenarioKind::Ordinary,
         seed,
         seconds: 12,

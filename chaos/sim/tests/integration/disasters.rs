@@ -38,6 +38,7 @@ fn run_seed(
         steady: ScenarioToggle::Never,
         early_end: ScenarioToggle::Never,
         get_rounds: ScenarioToggle::Never,
+        features: ScenarioToggle::Never,
         kind,
         injected_bugs: bug.map(InjectedBug::switches).unwrap_or_default(),
     };

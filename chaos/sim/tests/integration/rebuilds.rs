@@ -54,6 +54,7 @@ fn damaged_replicas_that_block_all_rebuilds_are_repaired_in_place() {
         steady: ScenarioToggle::Never,
         early_end: ScenarioToggle::Never,
         get_rounds: ScenarioToggle::Never,
+        features: ScenarioToggle::Never,
         kind: ScenarioKind::Ordinary,
         injected_bugs: InjectedBugs::default(),
     };

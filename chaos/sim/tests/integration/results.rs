@@ -32,6 +32,7 @@ fn run_seed(
         steady: ScenarioToggle::Never,
         early_end: ScenarioToggle::Never,
         get_rounds: ScenarioToggle::Never,
+        features: ScenarioToggle::Never,
         kind: ScenarioKind::Collections,
         injected_bugs: bug.map(InjectedBug::switches).unwrap_or_default(),
     };

@@ -27,8 +27,6 @@ mod probes;
 use std::collections::BTreeMap;
 
 use meridian_core::api::request::Response;
-use meridian_core::ids::ShardId;
-use meridian_core::store::keys::{ShardMetaKey, ShardPrefix};
 
 use crate::cluster::Cluster;
 use crate::cluster::client_events::{CallId, Signal};
@@ -138,7 +136,7 @@ impl LivenessState {
         }
 
         let changed = || "log entries were still being applied during the final check".to_owned();
-        let is_unchanged = self.applied == applied_indexes(&sim.cluster);
+        let is_unchanged = self.applied == sim.cluster.keyspace().applied_indexes();
         let obstacle = self
             .check_convergence(sim)
             .or_else(|| (!is_unchanged).then(changed));
@@ -203,20 +201,6 @@ fn has_op_ids(sim: &OrdinarySimulation) -> bool {
         Ok(Response::Groups(found)) => found.iter().any(|group| group.op_ids > 0),
         Ok(_) | Err(_) => false,
     })
-}
-
-/// Returns the index of the last applied entry for each shard on each node. If one changes, the last probes are out of date.
-fn applied_indexes(cluster: &Cluster) -> Vec<Option<u64>> {
-    let keyspace = cluster.observer.lineage().serving();
-    let shards = (0..cluster.keyspace().shards()).map(ShardId);
-    let prefixes = shards.map(|shard| ShardPrefix { keyspace, shard });
-    let read_indexes = |prefix| {
-        cluster.nodes.iter().map(move |machine| {
-            let meta = ShardMetaKey::load_latest(machine.disk.engine().as_ref(), prefix);
-            Some(meta.ok()??.applied)
-        })
-    };
-    prefixes.flat_map(read_indexes).collect()
 }
 
 /// Resets all wall clocks to the true time, if any node cannot find a majority of clocks that

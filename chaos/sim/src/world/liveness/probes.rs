@@ -6,7 +6,7 @@ use meridian_core::api::request::{LocalRequest, Query, Read, ReadLevel, Request,
 use meridian_core::api::write::WriteIntent;
 use meridian_core::ids::{KeyspaceId, ShardId};
 
-use super::{ConvergenceProbe, LivenessStage, LivenessState, ZoneShard, applied_indexes, poll_ns};
+use super::{ConvergenceProbe, LivenessStage, LivenessState, ZoneShard, poll_ns};
 use crate::client::build_request;
 use crate::cluster::Cluster;
 use crate::cluster::client_events::Owner;
@@ -24,7 +24,7 @@ impl LivenessState {
     pub(super) fn send_probes(&mut self, sim: &mut OrdinarySimulation) -> CheckerResult {
         self.probes.clear();
         sim.responses.clear();
-        self.applied = applied_indexes(&sim.cluster);
+        self.applied = sim.cluster.keyspace().applied_indexes();
         let is_running = |operation: &Operation| {
             operation.return_ns.is_none() && operation.client != usize::from(WORLD_CLIENT)
         };
