@@ -13,10 +13,10 @@ pub(super) const KEYSPACE: &str = "feed";
 pub(super) const STEP_NS: u64 = 10 * MS;
 
 /// The value and the expiry time of each version of each key that exists. A concurrent delete has no value.
-pub(super) type Contents = BTreeMap<Bytes, Vec<(Option<Bytes>, Option<u64>)>>;
+pub(crate) type Contents = BTreeMap<Bytes, Vec<(Option<Bytes>, Option<u64>)>>;
 
 /// Stores the versions that a read or an event has returned for `key`.
-pub(super) fn store(contents: &mut Contents, key: Bytes, set: &SiblingSet) {
+pub(crate) fn store(contents: &mut Contents, key: Bytes, set: &SiblingSet) {
     if !set.has_live() {
         contents.remove(&key);
         return;
@@ -36,7 +36,7 @@ pub(super) fn store(contents: &mut Contents, key: Bytes, set: &SiblingSet) {
 }
 
 /// Describes the first key in which a consumer's `copy` differs from the `stored` contents.
-pub(super) fn difference(copy: &Contents, stored: &Contents) -> Option<String> {
+pub(crate) fn difference(copy: &Contents, stored: &Contents) -> Option<String> {
     let keys: BTreeSet<&Bytes> = copy.keys().chain(stored.keys()).collect();
     let key = keys
         .into_iter()

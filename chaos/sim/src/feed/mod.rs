@@ -3,10 +3,10 @@
 //! `writers` records the acknowledged writes, `watchers` reads the changes as the server's watch task does, and
 //! `verdict` compares the two. At the end, every key is read, for the watchers' copies and for `retries`.
 
-mod contents;
-mod retries;
+pub(crate) mod contents;
 mod typed_writes;
 mod verdict;
+pub(crate) mod watcher;
 mod watchers;
 mod writers;
 
@@ -26,7 +26,7 @@ use meridian_core::catalog::{Catalog, Keyspace, Mode, Policy, PolicyChange};
 use meridian_core::config::ConfigurableLimits;
 use rand::rngs::SmallRng;
 
-use crate::cluster::lost_zones::{LostZones, OmittedCheck};
+use crate::cluster::lost_zones::LostZones;
 use crate::node::zone_id;
 use crate::rng::{MS, RandomDraws, RngStreams, SEC};
 use crate::run_result::RunResult;
@@ -34,9 +34,9 @@ use crate::scenario::{Scenario, Topology};
 use crate::simulation::{REQUEST_TIMEOUT_NS, Simulation};
 use crate::trace::TraceWriter;
 use crate::violation::{CheckerResult, Violation};
+use crate::workloads::retries::Retries;
 use crate::workloads::workload::{Workload, WorkloadList};
 use contents::{Contents, KEYSPACE};
-use retries::Retries;
 use watchers::Watchers;
 use writers::Writers;
 
@@ -48,8 +48,6 @@ const READS_AT_ONCE: usize = 500;
 
 /// The most shards that splits create.
 const SHARDS_MAX: u16 = 12;
-
-const OMITTED_CHECKS: &[OmittedCheck] = &[];
 
 struct FeedWorkloads {
     writers: Writers,
@@ -127,11 +125,7 @@ impl FeedRun {
                 bugs,
                 changes_policy,
             ),
-            retries: Retries::new(
-                streams.stream("feed.retries", 0),
-                topology,
-                bugs.anchor_by_first_key,
-            ),
+            retries: Retries::of_keyspace(scenario, KEYSPACE),
         };
         Self {
             topology,
@@ -139,7 +133,7 @@ impl FeedRun {
             sim: Simulation::losing_zones(
                 scenario,
                 trace,
-                LostZones::new(&survivors, OMITTED_CHECKS),
+                LostZones::new(&survivors, &[]),
                 workloads,
             ),
             doomed_zone,

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use meridian_causal::{Dot, Incarnation};
 
 use super::contents::{self, Contents};
-use super::watchers::Watcher;
+use super::watcher::Watcher;
 use super::writers::AcknowledgedWrite;
 use crate::node::zone_id;
 use crate::violation::{CheckerResult, Violation};

@@ -2,27 +2,17 @@
 //! node at random or after a failure. The first two sleep from their start until the writes end. Those that ask for
 //! states keep a copy of the keyspace.
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use bytes::Bytes;
-use meridian_causal::Dot;
 use meridian_core::api::feed::FeedCursor;
-use meridian_core::api::feed_events::{EventsPage, WatchCursor};
 use meridian_core::api::request::{Query, Read, ReadLevel, ReadResult, Response};
-use meridian_core::api::watch::{
-    ChangesQuery, ChangesRequest, WatchPageLimits, WatchResult, WatchSelection,
-};
-use meridian_core::catalog::Catalog;
+use meridian_core::api::watch::{ChangesRequest, WatchResult};
 use meridian_core::config::FeedBugs;
-use meridian_core::ids::{GroupId, ShardId};
-use meridian_core::reads::feed_position::FeedPosition;
+use meridian_core::ids::GroupId;
 use rand::rngs::SmallRng;
 
-use super::contents::{self, Contents, KEYSPACE, STEP_NS};
-use super::{retries, typed_writes};
+use super::contents::{Contents, KEYSPACE, STEP_NS};
+use super::watcher::Watcher;
 use crate::cluster::client_events::CallId;
 use crate::cluster::client_events::Outcome;
-use crate::node::zone_id;
 use crate::rng::{MS, RandomDraws};
 use crate::scenario::Topology;
 use crate::simulation::REQUEST_TIMEOUT_NS;
@@ -32,42 +22,6 @@ use crate::workloads::workload::Workload;
 
 const WATCHERS: usize = 6;
 const SLEEPING_WATCHERS: usize = 2;
-
-/// Small pages, so that a watcher is often behind.
-const PAGE_LIMITS: WatchPageLimits = WatchPageLimits {
-    changes: 16,
-    bytes: 1 << 10,
-};
-
-/// An event that a watcher has received.
-#[derive(Debug)]
-pub(super) struct Received {
-    pub(super) key: Bytes,
-    pub(super) dot: Dot,
-    pub(super) is_expiry: bool,
-    /// Whether a predecessor of the serving group has logged it.
-    pub(super) is_inherited: bool,
-    /// How often the watcher had changed the group of a shard by then.
-    pub(super) moves: u64,
-}
-
-#[derive(Debug, Default)]
-pub(super) struct Watcher {
-    /// The new writes and expiries of the plain keys.
-    pub(super) events: Vec<Received>,
-    /// The states, if the watcher asks for them.
-    pub(super) copy: Option<Contents>,
-    /// The zones that have reported a gap.
-    pub(super) gaps: BTreeSet<usize>,
-    pub(super) position: Option<FeedPosition>,
-    node: usize,
-    moves: u64,
-    requests: usize,
-    /// The request in flight, and its group.
-    pending: Option<(CallId, GroupId)>,
-    /// The end of a pause.
-    wake_ns: u64,
-}
 
 pub(super) struct Watchers {
     rng: SmallRng,
@@ -159,7 +113,7 @@ impl Watchers {
             .cluster
             .nodes
             .catalog_of(node)
-            .and_then(|catalog| watcher.next_query(&catalog, zone))
+            .and_then(|catalog| watcher.next_query(&catalog, KEYSPACE, zone))
         else {
             self.move_on(watcher);
             return;
@@ -211,105 +165,5 @@ impl Workload for Watchers {
         }
         self.all = all;
         Ok(())
-    }
-}
-
-impl Watcher {
-    fn has_started(&self) -> bool {
-        self.position.as_ref().is_some_and(|position| {
-            let named = position
-                .cursors
-                .values()
-                .filter(|cursor| cursor.feed.delivered.is_some());
-            named.count() == usize::from(position.shards)
-        })
-    }
-
-    /// Returns the query for the next shard, unless a node of `zone` with `catalog` cannot serve it.
-    fn next_query(&mut self, catalog: &Catalog, zone: usize) -> Option<ChangesQuery> {
-        let keyspace = catalog.keyspace_named(KEYSPACE)?;
-        let position = self.position.get_or_insert_with(|| FeedPosition {
-            keyspace: keyspace.id,
-            shards: keyspace.shards,
-            catalog_revision: catalog.revision,
-            cursors: BTreeMap::new(),
-        });
-        if position.keyspace != keyspace.id {
-            *position = position
-                .continue_in(keyspace, (0..keyspace.shards).map(ShardId))
-                .ok()?;
-        }
-
-        self.requests += 1;
-        let shard = (0..keyspace.shards)
-            .map(ShardId)
-            .nth(self.requests % usize::from(keyspace.shards))?;
-        let group = catalog.serving_group(keyspace.id, shard, zone_id(zone))?.id;
-        if !position.cursors.contains_key(&shard) {
-            return Some(ChangesQuery {
-                group,
-                request: ChangesRequest::Position,
-            });
-        }
-        let Some(request) = position.request(
-            catalog,
-            group,
-            WatchSelection::Prefix(Bytes::new()),
-            PAGE_LIMITS,
-            self.copy.is_some(),
-        ) else {
-            self.gaps.insert(zone);
-            return None;
-        };
-        Some(ChangesQuery {
-            group,
-            request: ChangesRequest::Events(Box::new(request)),
-        })
-    }
-
-    /// Records the events of a page, or only the first ones, as a consumer does that fails in the middle.
-    fn consume(&mut self, group: GroupId, page: EventsPage, taken: Option<usize>) {
-        let is_partial = taken.is_some_and(|taken| taken <= page.events.len());
-        for event in page.events.into_iter().take(taken.unwrap_or(usize::MAX)) {
-            let before = self
-                .position
-                .as_ref()
-                .and_then(|position| position.cursors.get(&group.shard));
-            let passed = before
-                .filter(|before| before.feed.group == group)
-                .map_or(0, |before| before.feed.inherited);
-            let (change, is_inherited) = (event.change, event.after.feed.inherited > passed);
-            self.advance(group, event.after);
-            if let Some((copy, state)) = self.copy.as_mut().zip(event.state) {
-                contents::store(copy, change.key.clone(), &state);
-            }
-
-            let prefixes = [typed_writes::PREFIX, retries::PREFIX];
-            if event.is_repeat
-                || prefixes
-                    .iter()
-                    .any(|one| change.key.starts_with(one.as_bytes()))
-            {
-                continue;
-            }
-            self.events.push(Received {
-                key: change.key,
-                dot: change.dot,
-                is_expiry: change.expired,
-                is_inherited,
-                moves: self.moves,
-            });
-        }
-        if !is_partial {
-            self.advance(group, page.through);
-        }
-    }
-
-    fn advance(&mut self, group: GroupId, cursor: WatchCursor) {
-        let before = self
-            .position
-            .as_mut()
-            .and_then(|position| position.cursors.insert(group.shard, cursor));
-        self.moves += u64::from(before.is_some_and(|before| before.feed.group != group));
     }
 }

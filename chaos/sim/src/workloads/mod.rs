@@ -5,6 +5,7 @@
 mod backups;
 mod bounds;
 mod caches;
+mod consumers;
 mod counters;
 mod faults;
 mod key_value;
@@ -12,9 +13,9 @@ mod locks;
 mod operator;
 pub(crate) mod port;
 mod reservations;
+pub(crate) mod retries;
 mod transactions;
 mod users;
-mod watchers;
 pub(crate) mod workload;
 
 use crate::scenario::Scenario;
@@ -31,7 +32,6 @@ pub(crate) fn ordinary(scenario: &Scenario) -> Vec<Box<dyn Workload>> {
         Box::new(counters::CounterClients::new(scenario)),
         Box::new(locks::LockClients::new(scenario)),
         Box::new(caches::CacheClients::new(scenario)),
-        Box::new(watchers::WatchClients::new(scenario)),
         Box::new(faults::script::ScriptedFaults),
         Box::new(operator::Operator::new(scenario)),
         Box::new(faults::disk_replacement::DiskReplacement),
@@ -46,5 +46,7 @@ pub(crate) fn ordinary(scenario: &Scenario) -> Vec<Box<dyn Workload>> {
         Box::new(backups::Backups::new(scenario)),
         Box::new(bounds::Bounds::new(scenario)),
         Box::new(reservations::Reservations::new(scenario)),
+        Box::new(retries::Retries::new(scenario)),
+        Box::new(consumers::Consumers::new(scenario)),
     ]
 }

@@ -1,30 +1,35 @@
 //! Clients that repeat a transaction with its op id, whatever its outcome was. Each attempt writes other keys, like a body
 //! that takes the next invoice number. Some attempts overlap, and some only ask whether the op id has committed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use meridian_causal::{Content, OpId};
 use meridian_core::api::request::Response;
 use meridian_core::api::transaction::{Transaction, TransactionAction};
 use meridian_core::api::write::WriteIntent;
+use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_core::config::BugSwitch;
 use meridian_core::error::{EffectStatus, Error};
-use rand::Rng;
 use rand::rngs::SmallRng;
 
-use super::contents::{Contents, KEYSPACE, STEP_NS};
+use super::port::{Call, Port};
+use super::workload::Workload;
+use crate::cluster::Cluster;
 use crate::cluster::client_events::CallId;
 use crate::cluster::client_events::Outcome;
-use crate::rng::{MS, RandomDraws};
-use crate::scenario::Topology;
+use crate::cluster::client_events::Signal;
+use crate::cluster::keyspace::KEYSPACE_NAME;
+use crate::rng::{MS, RandomDraws, RngStreams};
+use crate::scenario::Scenario;
 use crate::simulation::REQUEST_TIMEOUT_NS;
 use crate::violation::CheckerResult;
-use crate::workloads::port::{Call, Port};
-use crate::workloads::workload::Workload;
+use crate::violation::Violation;
 
-pub(super) const PREFIX: &str = "invoice/";
+pub(crate) const PREFIX: &str = "x/invoice/";
 
+const NAME: &str = "retries";
+const STEP_NS: u64 = 10 * MS;
 const ATTEMPTS: usize = 4;
 
 /// The attempts with one op id, which all go to one zone.
@@ -33,6 +38,8 @@ struct RetriedCall {
     op_id: OpId,
     zone: usize,
     next_ns: u64,
+    /// The numbers of forced promotions before the keyspaces of the attempts.
+    eras: BTreeSet<usize>,
     attempts: Vec<Attempt>,
 }
 
@@ -57,22 +64,31 @@ enum Report {
     },
 }
 
-pub(super) struct Retries {
+pub(crate) struct Retries {
     rng: SmallRng,
-    topology: Topology,
+    keyspace: &'static str,
     anchors_by_key: BugSwitch,
-    pub(super) is_running: bool,
+    pub(crate) is_running: bool,
     calls: Vec<RetriedCall>,
     /// The call and the attempt of each request in flight.
     pending: BTreeMap<CallId, (usize, usize)>,
 }
 
 impl Retries {
-    pub(super) const fn new(rng: SmallRng, topology: Topology, anchors_by_key: BugSwitch) -> Self {
+    /// Creates the clients of an ordinary run.
+    pub(super) fn new(scenario: &Scenario) -> Self {
         Self {
-            rng,
-            topology,
-            anchors_by_key,
+            is_running: scenario.has_feature(NAME),
+            ..Self::of_keyspace(scenario, KEYSPACE_NAME)
+        }
+    }
+
+    /// Creates clients that wait until `is_running` is set.
+    pub(crate) fn of_keyspace(scenario: &Scenario, keyspace: &'static str) -> Self {
+        Self {
+            rng: RngStreams::new(scenario.seed).stream(NAME, 0),
+            keyspace,
+            anchors_by_key: scenario.injected_bugs.feed.anchor_by_first_key,
             is_running: false,
             calls: Vec::new(),
             pending: BTreeMap::new(),
@@ -80,17 +96,15 @@ impl Retries {
     }
 
     fn begin(&mut self, port: &Port<'_>) {
-        let (node, now_ns) = (self.rng.index(self.topology.nodes()), port.now());
-        let op_id = port.cluster.nodes.get(node).map(|machine| OpId {
-            stamp_ms: machine.clock.now(now_ns).wall_ms,
-            id: self.rng.random(),
-        });
-        self.calls.extend(op_id.map(|op_id| RetriedCall {
+        let zone = port.pick_zone(&mut self.rng);
+        let op_id = port.new_op_id(zone, &mut self.rng);
+        self.calls.push(RetriedCall {
             op_id,
-            zone: self.topology.zone_of(node),
-            next_ns: now_ns,
+            zone,
+            next_ns: port.now(),
+            eras: BTreeSet::new(),
             attempts: Vec::new(),
-        }));
+        });
     }
 
     fn send(&mut self, index: usize, port: &mut Port<'_>) {
@@ -99,14 +113,20 @@ impl Retries {
         };
         let pause_ms = self.rng.pick(&[0, 300, 6_000]).copied().unwrap_or(0);
         call.next_ns = port.now() + self.rng.between(0, pause_ms) * MS;
-        let nodes: Vec<usize> = self.topology.nodes_of(call.zone).collect();
-        let node = self.rng.pick(&nodes).copied().unwrap_or(0);
-        let Some((keyspace, sharding)) = port.cluster.nodes.catalog_of(node).and_then(|catalog| {
-            let keyspace = catalog.keyspace_named(KEYSPACE)?.id;
-            Some((keyspace, catalog.sharding_of(keyspace)?))
-        }) else {
+        let node = port.pick_node(call.zone, &mut self.rng);
+        let catalog = port
+            .cluster
+            .nodes
+            .catalog_of(node)
+            .filter(|catalog| catalog.level >= FeatureLevel::OP_ID_ANCHORS);
+        let Some((catalog, keyspace)) = catalog
+            .as_ref()
+            .and_then(|catalog| Some((catalog, catalog.keyspace_named(self.keyspace)?)))
+        else {
             return;
         };
+        call.eras
+            .insert(port.cluster.observer.lineage().era(keyspace.id));
 
         let attempt = call.attempts.len();
         let keys = (0..self.rng.index(3))
@@ -119,14 +139,14 @@ impl Retries {
             expires_at_ms: None,
         };
         let mut transaction = Transaction {
-            keyspace,
+            keyspace: keyspace.id,
             op_id: call.op_id,
             compare: Vec::new(),
             then: keys.iter().map(put).collect(),
             otherwise: Vec::new(),
         };
         if !self.anchors_by_key.is_on() {
-            transaction.anchor_by_op_id(sharding);
+            transaction.anchor_by_op_id(catalog.sharding(keyspace));
         }
 
         call.attempts.push(Attempt {
@@ -134,25 +154,28 @@ impl Retries {
             follows_commit: call.attempts.iter().any(Attempt::has_reported_commit),
             report: Report::Unknown,
         });
-        let id = port.send(Call::new(0, node, transaction, REQUEST_TIMEOUT_NS).direct());
+        let id = port.send(
+            Call::new(0, node, transaction, REQUEST_TIMEOUT_NS).for_keyspace(keyspace, call.zone),
+        );
         self.pending.insert(id, (index, attempt));
     }
 
-    pub(super) fn keys(&self) -> impl Iterator<Item = &Bytes> {
+    pub(crate) fn keys(&self) -> impl Iterator<Item = &Bytes> {
         let attempts = self.calls.iter().flat_map(|call| &call.attempts);
         attempts.flat_map(|attempt| &attempt.keys)
     }
 
-    /// Returns the first call outside the `lost_zone` whose reports differ from what it has stored.
-    pub(super) fn find_violation(
+    /// Returns the first call outside the `lost_zone` whose reports differ from what it has stored. A forced promotion forgets
+    /// the latest op ids, so a call across one is not checked.
+    pub(crate) fn find_violation<V>(
         &self,
-        stored: &Contents,
+        stored: &BTreeMap<Bytes, V>,
         lost_zone: Option<usize>,
     ) -> Option<String> {
         let mut calls = self
             .calls
             .iter()
-            .filter(|call| Some(call.zone) != lost_zone);
+            .filter(|call| Some(call.zone) != lost_zone && call.eras.len() == 1);
         calls.find_map(|call| Some(format!("{}: {call:?}", call.problem(stored)?)))
     }
 }
@@ -179,7 +202,7 @@ impl Workload for Retries {
         Ok(())
     }
 
-    fn on_outcome(&mut self, _: &mut Port<'_>, id: CallId, outcome: Outcome) -> CheckerResult {
+    fn on_outcome(&mut self, port: &mut Port<'_>, id: CallId, outcome: Outcome) -> CheckerResult {
         if let Some(result) = outcome
             && let Some((call, attempt)) = self.pending.remove(&id)
             && let Some(attempt) = self
@@ -188,13 +211,34 @@ impl Workload for Retries {
                 .and_then(|call| call.attempts.get_mut(attempt))
         {
             attempt.report = Report::of(&result);
+            if result.is_ok() {
+                port.count(NAME);
+            }
         }
         Ok(())
+    }
+
+    fn on_signal(&mut self, _: &mut Port<'_>, signal: Signal) -> CheckerResult {
+        self.is_running &= signal != Signal::Heal;
+        Ok(())
+    }
+
+    fn finish(&self, cluster: &Cluster) -> CheckerResult {
+        if self.calls.is_empty() {
+            return Ok(());
+        }
+        let problem = cluster
+            .keyspace()
+            .stored_keys()
+            .map_or_else(Some, |stored| self.find_violation(&stored, None));
+        problem.map_or(Ok(()), |message| {
+            Err(Violation::new("retry", cluster.now(), message))
+        })
     }
 }
 
 impl RetriedCall {
-    fn problem(&self, stored: &Contents) -> Option<&'static str> {
+    fn problem<V>(&self, stored: &BTreeMap<Bytes, V>) -> Option<&'static str> {
         let is_applied =
             |attempt: &Attempt| attempt.keys.iter().any(|key| stored.contains_key(key));
         let applied = self
