@@ -22,3 +22,6 @@ pub const TTL_MAP_PREFIX: &[u8] = b"n/ttl/map/";
 
 /// The prefix of sets, sorted sets and lists without a TTL.
 pub const MEMBERS_PREFIX: &[u8] = b"n/members/";
+
+/// The prefix of keys that are attached to leases, and that a backup therefore omits.
+pub const LEASED_PREFIX: &str = "n/leased/";

@@ -49,7 +49,7 @@ fn shard_mismatch(
     let recorded = part.position.index;
     cuts.mismatch_at_view(backup.keyspace, shard, backup.view, |source| {
         if source.index == recorded {
-            source.page_mismatch(&Bytes::new(), &part.keys, false)
+            source.without_leased().page_mismatch(&Bytes::new(), &part.keys, false)
         } else {
             let pinned = source.index;
             Some(format!(

@@ -17,7 +17,7 @@ use meridian_core::api::live_versions::LiveVersions;
 use meridian_core::ids::{GroupId, KeyspaceId, ShardId};
 
 use super::final_state::CutIndexes;
-use crate::key_prefixes::{TTL_COUNTER_PREFIX, TTL_PREFIX};
+use crate::key_prefixes::{LEASED_PREFIX, TTL_COUNTER_PREFIX, TTL_PREFIX};
 use crate::transact::program::is_transactional;
 
 /// A key's live versions, by the index of the log entry that produced them.
@@ -118,6 +118,7 @@ impl CutHistory {
             keys,
             index,
             read_at_ms: 0,
+            omits_leased: false,
         })
     }
 
@@ -144,6 +145,7 @@ impl CutHistory {
                 keys,
                 index: *index,
                 read_at_ms: 0,
+                omits_leased: false,
             })?;
             first.get_or_insert(mismatch);
         }
@@ -162,6 +164,8 @@ pub(super) struct GroupStateAtIndex<'p> {
     pub(super) index: u64,
     /// A read may omit the versions that are due at this time.
     read_at_ms: u64,
+    /// Whether a read must omit the keys of leases, as a backup does.
+    omits_leased: bool,
 }
 
 impl GroupStateAtIndex<'_> {
@@ -169,9 +173,17 @@ impl GroupStateAtIndex<'_> {
         Self { read_at_ms, ..self }
     }
 
+    pub(super) const fn without_leased(self) -> Self {
+        Self {
+            omits_leased: true,
+            ..self
+        }
+    }
+
     /// Returns whether a read of `key` may return these versions.
     fn may_return(&self, key: &Bytes, returned: Option<&LiveVersions>) -> bool {
-        let stored = self.live_versions(key);
+        let is_omitted = self.omits_leased && key.starts_with(LEASED_PREFIX.as_bytes());
+        let stored = self.live_versions(key).filter(|_| !is_omitted);
         LiveVersions::are_equal(stored, returned)
             || stored.is_some_and(|stored| stored.expires_to(returned, self.read_at_ms))
     }

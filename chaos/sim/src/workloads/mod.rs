@@ -8,12 +8,15 @@ mod caches;
 mod consumers;
 mod counters;
 mod faults;
+mod inspections;
 mod key_value;
+mod leased_keys;
 mod locks;
 mod operator;
 pub(crate) mod port;
 mod reservations;
 pub(crate) mod retries;
+mod strict_zones;
 mod transactions;
 mod users;
 pub(crate) mod workload;
@@ -44,9 +47,12 @@ pub(crate) fn ordinary(scenario: &Scenario) -> Vec<Box<dyn Workload>> {
         Box::new(faults::quotas::Quota),
         Box::new(faults::node_loads::NodeLoads),
         Box::new(backups::Backups::new(scenario)),
+        Box::new(strict_zones::StrictZones::new(scenario)),
         Box::new(bounds::Bounds::new(scenario)),
         Box::new(reservations::Reservations::new(scenario)),
         Box::new(retries::Retries::new(scenario)),
+        Box::new(inspections::Inspections::new(scenario)),
+        Box::new(leased_keys::LeasedKeys::new(scenario)),
         Box::new(consumers::Consumers::new(scenario)),
     ]
 }
