@@ -3,9 +3,9 @@
 
 use meridian_core::catalog::Mode;
 use meridian_sim::nemesis::FaultKind;
+use meridian_sim::run_result::RunResult;
 use meridian_sim::scenario::{RunOptions, Scenario, Topology};
 use meridian_sim::trace::TraceWriter;
-use meridian_sim::run_result::RunResult;
 use meridian_sim::world::World;
 
 /// Runs a scenario in which the only fault is that disks fill up temporarily.

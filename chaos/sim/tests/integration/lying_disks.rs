@@ -4,9 +4,9 @@ use meridian_core::catalog::Mode;
 use meridian_core::config::{BugSwitch, InjectedBugs};
 use meridian_sim::nemesis::FaultKind;
 use meridian_sim::rng::SEC;
+use meridian_sim::run_result::RunResult;
 use meridian_sim::scenario::{RunOptions, Scenario, ScenarioToggle, Topology};
 use meridian_sim::trace::TraceWriter;
-use meridian_sim::run_result::RunResult;
 use meridian_sim::world::World;
 
 const SEEDS: std::ops::Range<u64> = 1..7;

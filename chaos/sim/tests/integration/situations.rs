@@ -5,9 +5,9 @@
 
 use meridian_core::marks::Mark;
 use meridian_sim::run::run;
+use meridian_sim::run_result::RunStats;
 use meridian_sim::scenario::{RunOptions, Scenario};
 use meridian_sim::trace::TraceWriter;
-use meridian_sim::run_result::RunStats;
 
 /// The number of seeds after which a search fails. It stops at the first match, so few of them run.
 const SEEDS_MAX: usize = 80;

@@ -9,9 +9,9 @@ use meridian_core::config::{BugSwitch, InjectedBugs};
 use meridian_sim::fault_script::ScriptedFault;
 use meridian_sim::nemesis::{FaultAction, FaultKind};
 use meridian_sim::rng::SEC;
+use meridian_sim::run_result::RunResult;
 use meridian_sim::scenario::{RunOptions, Scenario, Topology};
 use meridian_sim::trace::TraceWriter;
-use meridian_sim::run_result::RunResult;
 use meridian_sim::world::World;
 
 /// Runs a scenario in which the only fault is that the first node's disk is removed and later put

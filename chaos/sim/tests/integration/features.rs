@@ -1,0 +1,73 @@
+//! Tests that the optional client features work under the faults of an ordinary run, and that their checkers can fail.
+
+use meridian_core::catalog::Mode;
+use meridian_sim::injected_bugs::InjectedBug;
+use meridian_sim::run::run;
+use meridian_sim::scenario::{RunOptions, Scenario, ScenarioToggle, Topology};
+use meridian_sim::trace::TraceWriter;
+use meridian_sim::world::World;
+
+use crate::situations::expect_survived;
+
+fn options(seed: u64, mode: Mode) -> RunOptions {
+    RunOptions {
+        topology: Some(Topology::THREE_BY_ONE),
+        caches: ScenarioToggle::Always,
+        features: ScenarioToggle::Always,
+        ..RunOptions::plain(seed, 20, mode)
+    }
+}
+
+/// Asserts that an early seed fails `check` with `bug`.
+fn assert_detected(mode: Mode, bug: InjectedBug, check: &str) {
+    let is_detected = |seed| {
+        let options = RunOptions {
+            injected_bugs: bug.switches(),
+            ..options(seed, mode)
+        };
+        let violation = run(options, TraceWriter::default()).violation;
+        violation.is_some_and(|violation| violation.check == check)
+    };
+    assert!((1..=60).any(is_detected));
+}
+
+#[test]
+fn all_features_work_together_in_each_mode() {
+    for mode in [Mode::Async, Mode::Sync, Mode::Snapshot] {
+        let mut names = vec!["inspections", "reservations", "retries", "strict-zones"];
+        if mode != Mode::Async {
+            names.extend(["bounds", "leased-keys"]);
+        }
+        expect_survived(options(1, mode), |stats| {
+            stats.watch_events > 0 && names.iter().all(|name| stats.features.contains_key(name))
+        });
+    }
+}
+
+#[test]
+fn bound_that_ignores_the_increment_is_detected() {
+    assert_detected(Mode::Sync, InjectedBug::BoundsIgnoreIncrement, "bounds");
+}
+
+#[test]
+fn retry_with_other_keys_that_commits_again_is_detected() {
+    assert_detected(Mode::Async, InjectedBug::AnchorByFirstKey, "retry");
+}
+
+#[test]
+fn consumer_that_skips_a_write_at_a_change_of_zone_is_detected() {
+    assert_detected(Mode::Async, InjectedBug::MoveSkipsWrite, "feed-contents");
+}
+
+#[test]
+fn relay_through_another_zone_is_detected() {
+    let is_detected = |seed| {
+        let scenario = Scenario {
+            omits_strict_zones: true,
+            ..Scenario::draw(&options(seed, Mode::Async))
+        };
+        let violation = World::new(scenario, TraceWriter::default()).run().violation;
+        violation.is_some_and(|violation| violation.check == "residency")
+    };
+    assert!((1..=40).any(is_detected));
+}
