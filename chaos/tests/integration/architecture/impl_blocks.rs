@@ -18,7 +18,7 @@ const OWNERS: &[(&str, &str)] = &[
 ];
 
 /// Returns the name of the type if the line starts an `impl` block, whether inherent or of a trait.
-fn implemented_type(line: &str) -> Option<&str> {
+pub(crate) fn implemented_type(line: &str) -> Option<&str> {
     let header = line.trim().strip_prefix("impl")?;
     if !header.starts_with([' ', '<']) {
         return None;

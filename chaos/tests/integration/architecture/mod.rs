@@ -8,6 +8,7 @@ mod impl_blocks;
 mod import_cycles;
 mod injected_bugs;
 mod layers;
+mod method_counts;
 mod module_layers;
 mod name_resolution;
 mod pure_crates;
