@@ -291,6 +291,10 @@ impl Cluster {
             OperatorNotice::SnapshotInstalled { group, index } => {
                 self.stats.snapshots += 1;
                 self.observer.record_snapshot(node, *group, *index);
+                // It may contain writes that only unchecked nodes have reported, so each sequence may jump once.
+                if self.lost_zones.has_second_history {
+                    self.observer.record_anti_entropy(*group, true);
+                }
             }
             OperatorNotice::CopyRestarted { .. } => {}
             // Expected in a retired zone: other zones attribute more writes to it than it ever

@@ -18,7 +18,7 @@ pub(crate) struct LostZones {
     pub(crate) checker: QuorumRecoveryChecker,
     omitted: &'static [OmittedCheck],
     /// Whether the lost zones may commit entries that the survivors replace.
-    has_second_history: bool,
+    pub(super) has_second_history: bool,
     /// The last catalog of each survivor.
     catalogs: BTreeMap<usize, Arc<Catalog>>,
 }
