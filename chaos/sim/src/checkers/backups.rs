@@ -22,14 +22,19 @@ use meridian_core::ids::ShardId;
 use super::cut_history::CutHistory;
 use crate::backup::restore::{VisibleVersion, visible_versions};
 use crate::backup::{CompletedBackup, ShardBackup};
-use crate::key_prefixes::{TTL_COUNTER_PREFIX, TTL_PREFIX};
+use crate::key_prefixes::{TTL_COUNTER_PREFIX, TTL_PREFIX, leased_prefix};
 use crate::violation::{CheckerResult, Violation};
 
 /// Checks that a backup contains the state that each shard had when the backup's snapshot was
-/// taken.
-pub(super) fn check_cut(cuts: &CutHistory, now: u64, backup: &CompletedBackup) -> CheckerResult {
+/// taken. `era` is the number of forced promotions before its keyspace.
+pub(super) fn check_cut(
+    cuts: &CutHistory,
+    now: u64,
+    backup: &CompletedBackup,
+    era: usize,
+) -> CheckerResult {
     for (shard, part) in &backup.shards {
-        if let Some(mismatch) = shard_mismatch(cuts, backup, *shard, part) {
+        if let Some(mismatch) = shard_mismatch(cuts, backup, *shard, part, &leased_prefix(era)) {
             let message = format!(
                 "a backup does not match its source (snapshot {} of keyspace {}, shard {}): {mismatch}",
                 backup.view, backup.keyspace.0, shard.0
@@ -45,11 +50,12 @@ fn shard_mismatch(
     backup: &CompletedBackup,
     shard: ShardId,
     part: &ShardBackup,
+    leased_prefix: &str,
 ) -> Option<String> {
     let recorded = part.position.index;
     cuts.mismatch_at_view(backup.keyspace, shard, backup.view, |source| {
         if source.index == recorded {
-            source.without_leased().page_mismatch(&Bytes::new(), &part.keys, false)
+            source.without_leased(leased_prefix).page_mismatch(&Bytes::new(), &part.keys, false)
         } else {
             let pinned = source.index;
             Some(format!(
@@ -178,7 +184,7 @@ mod tests {
     }
 
     fn is_valid_backup(index: u64, keys: Vec<(Bytes, SiblingSet)>) -> bool {
-        check_cut(&recorded_cuts(), 0, &backup(index, keys)).is_ok()
+        check_cut(&recorded_cuts(), 0, &backup(index, keys), 0).is_ok()
     }
 
     #[test]

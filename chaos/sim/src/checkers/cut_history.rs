@@ -118,7 +118,7 @@ impl CutHistory {
             keys,
             index,
             read_at_ms: 0,
-            omits_leased: false,
+            leased_prefix: None,
         })
     }
 
@@ -145,7 +145,7 @@ impl CutHistory {
                 keys,
                 index: *index,
                 read_at_ms: 0,
-                omits_leased: false,
+                leased_prefix: None,
             })?;
             first.get_or_insert(mismatch);
         }
@@ -164,26 +164,33 @@ pub(super) struct GroupStateAtIndex<'p> {
     pub(super) index: u64,
     /// A read may omit the versions that are due at this time.
     read_at_ms: u64,
-    /// Whether a read must omit the keys of leases, as a backup does.
-    omits_leased: bool,
+    /// For a backup, the prefix of the keys that are attached to leases, which it must omit.
+    leased_prefix: Option<&'p str>,
 }
 
-impl GroupStateAtIndex<'_> {
+impl<'p> GroupStateAtIndex<'p> {
     pub(super) const fn read_at(self, read_at_ms: u64) -> Self {
         Self { read_at_ms, ..self }
     }
 
-    pub(super) const fn without_leased(self) -> Self {
+    pub(super) const fn without_leased(self, prefix: &'p str) -> Self {
         Self {
-            omits_leased: true,
+            leased_prefix: Some(prefix),
             ..self
         }
     }
 
     /// Returns whether a read of `key` may return these versions.
     fn may_return(&self, key: &Bytes, returned: Option<&LiveVersions>) -> bool {
-        let is_omitted = self.omits_leased && key.starts_with(LEASED_PREFIX.as_bytes());
-        let stored = self.live_versions(key).filter(|_| !is_omitted);
+        // A key from before a forced promotion may or may not still be attached.
+        if let Some(prefix) = self.leased_prefix
+            && key.starts_with(LEASED_PREFIX.as_bytes())
+            && (returned.is_none() || key.starts_with(prefix.as_bytes()))
+        {
+            return returned.is_none();
+        }
+
+        let stored = self.live_versions(key);
         LiveVersions::are_equal(stored, returned)
             || stored.is_some_and(|stored| stored.expires_to(returned, self.read_at_ms))
     }

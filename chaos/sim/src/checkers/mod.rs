@@ -453,7 +453,7 @@ impl RunObserver {
     /// Checks that a completed backup matches the state that each shard had when the backup's
     /// snapshot was taken.
     pub fn check_backup(&self, now: u64, backup: &CompletedBackup) -> CheckerResult {
-        backups::check_cut(&self.cuts, now, backup)
+        backups::check_cut(&self.cuts, now, backup, self.lineage.era(backup.keyspace))
     }
 
     /// Returns the number of mirror responses checked, and the number of distinct generations that

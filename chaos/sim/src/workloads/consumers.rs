@@ -10,11 +10,10 @@ use meridian_causal::Dot;
 use meridian_core::api::feed::FeedCursor;
 use meridian_core::api::feed_events::{EventsPage, PendingStates, WatchCursor};
 use meridian_core::api::request::{Query, Read, ReadLevel, ReadResult, Response};
-use meridian_core::api::watch::{ChangesRequest, WatchResult};
+use meridian_core::api::watch::{ChangesRequest, WatchPageLimits, WatchResult};
 use meridian_core::catalog::conflict_policy::ConflictPolicy;
 use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_core::catalog::{Catalog, Keyspace, Mode};
-use meridian_core::config::FeedBugs;
 use meridian_core::ids::{GroupId, KeyspaceId, ShardId};
 use meridian_core::reads::watch::ChangePosition;
 use rand::rngs::SmallRng;
@@ -37,6 +36,12 @@ const CONSUMERS: usize = 3;
 
 /// The fraction of the pages after which a consumer moves to another zone.
 const MOVE_SHARE: f64 = 0.05;
+
+/// The pages after the faults. With the small ones before, a consumer would need minutes to catch up across a WAN.
+const HEALED_PAGE_LIMITS: WatchPageLimits = WatchPageLimits {
+    changes: 256,
+    bytes: 64 << 10,
+};
 
 /// How far a consumer has got since its last gap.
 #[derive(Default)]
@@ -113,8 +118,7 @@ impl Consumer {
     fn next_read(
         &mut self,
         (catalog, keyspace): (&Catalog, &Keyspace),
-        bugs: FeedBugs,
-        now: u64,
+        cluster: &Cluster,
     ) -> Option<(ReadLevel, Query, Pending)> {
         let is_scan_due = match self.stage {
             Stage::Starting => self.watcher.has_started(),
@@ -151,11 +155,18 @@ impl Consumer {
         let zone = home.map_or(self.zone, |home| usize::from(home.0) - 1);
         let mut query = self.watcher.next_query(catalog, KEYSPACE_NAME, zone)?;
         if let ChangesRequest::Events(request) = &mut query.request {
-            bugs.corrupt(query.group, &mut request.after);
+            cluster
+                .scenario
+                .injected_bugs
+                .feed
+                .corrupt(query.group, &mut request.after);
+            if cluster.is_healing {
+                request.limits = HEALED_PAGE_LIMITS;
+            }
         }
         let pending = Pending::Changes {
             group: query.group,
-            sent_ns: now,
+            sent_ns: cluster.now(),
         };
         Some((
             ReadLevel::Eventual,
@@ -280,14 +291,11 @@ impl Workload for Consumers {
         }
 
         let (zone, node) = (consumer.zone, port.pick_node(consumer.zone, &mut self.rng));
-        let (catalog, bugs) = (
-            port.cluster.nodes.catalog_of(node).unwrap_or_default(),
-            port.cluster.scenario.injected_bugs.feed,
-        );
+        let catalog = port.cluster.nodes.catalog_of(node).unwrap_or_default();
         if catalog.level >= FeatureLevel::FEED_STATES
             && let Some(keyspace) = catalog.keyspace_named(KEYSPACE_NAME)
             && let Some((level, query, pending)) =
-                consumer.next_read((&catalog, keyspace), bugs, port.now())
+                consumer.next_read((&catalog, keyspace), port.cluster)
         {
             let read = Read {
                 keyspace: keyspace.id,

@@ -1,5 +1,5 @@
 //! Clients that attach a key to a lease and never renew it, as a service does that registers itself and dies. No such key may
-//! outlive its lease.
+//! outlive its lease, unless a forced promotion has made it an ordinary key.
 
 use meridian_causal::Content;
 use meridian_core::api::lease::LeaseAcquire;
@@ -12,7 +12,7 @@ use super::port::{Call, Port};
 use super::workload::Workload;
 use crate::cluster::client_events::{CallId, Outcome};
 use crate::cluster::request_translation::Target;
-use crate::key_prefixes::LEASED_PREFIX;
+use crate::key_prefixes::leased_prefix;
 use crate::rng::{MS, RandomDraws, RngStreams, SEC};
 use crate::scenario::Scenario;
 use crate::violation::CheckerResult;
@@ -50,7 +50,7 @@ impl Workload for LeasedKeys {
             port.pick_node(zone, &mut self.rng),
             port.new_op_id(zone, &mut self.rng),
         );
-        let name = format!("{LEASED_PREFIX}{:x}", op_id.id).into();
+        let name = format!("{}{:x}", leased_prefix(current_era(port)), op_id.id).into();
         let acquire = LeaseAcquire {
             keyspace: KeyspaceId::DEFAULT,
             name,
@@ -67,8 +67,9 @@ impl Workload for LeasedKeys {
         Ok(())
     }
 
-    fn on_arrival(&mut self, _: &mut Port<'_>, _: CallId, target: &Target) -> bool {
+    fn on_arrival(&mut self, port: &mut Port<'_>, _: CallId, target: &Target) -> bool {
         !target.has_several_writers
+            && port.cluster.observer.lineage().era(target.keyspace) == current_era(port)
     }
 
     fn on_outcome(&mut self, port: &mut Port<'_>, id: CallId, outcome: Outcome) -> CheckerResult {
@@ -105,11 +106,17 @@ impl Workload for LeasedKeys {
         let stored = self
             .is_enabled
             .then(|| port.cluster.keyspace().stored_keys())?;
+        let prefix = leased_prefix(current_era(port));
         stored.map_or_else(Some, |stored| {
             let key = stored
                 .into_keys()
-                .find(|key| key.starts_with(LEASED_PREFIX.as_bytes()))?;
+                .find(|key| key.starts_with(prefix.as_bytes()))?;
             Some(format!("the key {key:?} has outlived its lease"))
         })
     }
+}
+
+fn current_era(port: &Port<'_>) -> usize {
+    let lineage = port.cluster.observer.lineage();
+    lineage.era(lineage.serving())
 }
