@@ -85,8 +85,6 @@ enum Command {
     Modes(meridian_chaos::processes::modes::ModesArgs),
     /// Measure the replication lag between zones at half of the maximum write rate.
     Lag(meridian_chaos::processes::lag::LagArgs),
-    /// Partition a zone under load, reconnect it, and measure how fast the replication backlog drains.
-    Drain(meridian_chaos::processes::catch_up::CatchUpArgs),
     /// Measure the staleness of a client cache during writes, a network partition and a node restart.
     Cache(meridian_chaos::processes::cache::CacheArgs),
     /// Partition the zone that holds the leaders of a sync keyspace, and measure the failover time.
@@ -288,7 +286,6 @@ fn main() -> ExitCode {
         Command::Locks(args) => return meridian_chaos::processes::locks::main(&args),
         Command::Contend(args) => return meridian_chaos::processes::locks::contend(&args),
         Command::Modes(args) => return meridian_chaos::processes::modes::main(&args),
-        Command::Drain(args) => return meridian_chaos::processes::catch_up::main(&args),
         Command::Cache(args) => return meridian_chaos::processes::cache::main(&args),
         Command::Leader(args) => return meridian_chaos::processes::failover::main(&args),
         Command::Redis(args) => return meridian_chaos::processes::redis::main(&args),

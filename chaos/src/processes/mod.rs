@@ -21,13 +21,12 @@
 //! * `redis_reads` checks that Redis reads of several keys see real states, in every mode.
 //! * `modes` measures the guarantees of each replication mode, with slow links and a zone that is
 //!   partitioned and then lost.
-//! * `cache`, `lag`, `catch_up`, `failover` and `mirrors` each measure one guarantee, on three
+//! * `cache`, `lag`, `failover` and `mirrors` each measure one guarantee, on three
 //!   zones with network delays between them.
 
 pub mod acked_writes;
 mod bank_experiment;
 pub mod cache;
-pub mod catch_up;
 pub(crate) mod convergence_checks;
 mod cpu_steal;
 mod experiment_runner;

@@ -37,8 +37,6 @@ pub(super) struct PutLoad {
 /// One acknowledged put.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct AckedPut {
-    /// The index of the zone that received the put.
-    pub(super) zone: usize,
     pub(super) acked_at: Instant,
     /// The time from the scheduled start of the put to its acknowledgment.
     pub(super) latency: Duration,
@@ -61,16 +59,12 @@ impl PutLoadResults {
         puts.copied().collect()
     }
 
-    fn record(&mut self, zone: usize, due: Instant, result: Result<(), Error>) {
+    fn record(&mut self, due: Instant, result: Result<(), Error>) {
         match result {
             Ok(()) => {
                 let acked_at = Instant::now();
                 let latency = acked_at.saturating_duration_since(due);
-                self.acked.push(AckedPut {
-                    zone,
-                    acked_at,
-                    latency,
-                });
+                self.acked.push(AckedPut { acked_at, latency });
             }
             Err(error) => *self.errors.entry(error.reason().to_owned()).or_default() += 1,
         }
@@ -176,7 +170,7 @@ impl PutSender {
             }
             let key = self.random_key();
             let result = put(&self.client, key, self.puts.value.clone()).await;
-            results.record(self.zone, due, result);
+            results.record(due, result);
         }
         results
     }

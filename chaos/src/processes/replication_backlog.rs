@@ -1,7 +1,6 @@
 //! Polls the replication backlog that the zones report: the writes that one zone has and another
 //! zone has not yet acknowledged.
 
-use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use meridian_client::DEFAULT_KEYSPACE;
@@ -66,41 +65,4 @@ pub(super) async fn wait_until_drained(
     timeout: Duration,
 ) -> Result<Duration, String> {
     wait_until_at_most(zones, 0, timeout).await
-}
-
-/// Waits until all zones report the same digest (hash) of their data. Call this after the
-/// replication backlog has drained. On timeout, the error lists the digests.
-pub(super) async fn wait_for_convergence(
-    zones: &ThreeZoneCluster,
-    timeout: Duration,
-) -> Result<(), String> {
-    let deadline = Instant::now() + timeout;
-    loop {
-        let digests = fetch_digests(zones).await;
-        if digests.as_ref().is_some_and(|digests| digests.len() == 1) {
-            return Ok(());
-        }
-        if Instant::now() >= deadline {
-            return Err(format!(
-                "zones did not converge: their digests are {digests:?}"
-            ));
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
-}
-
-async fn fetch_digests(zones: &ThreeZoneCluster) -> Option<BTreeSet<String>> {
-    let request = admin::DigestRequest {
-        keyspace: DEFAULT_KEYSPACE.to_owned(),
-    };
-    let admin = zones.admin();
-    let responses = admin.each_zone(|node| {
-        let request = request.clone();
-        async move { node.digest(request).await }
-    });
-    let mut digests = BTreeSet::new();
-    for response in responses.await {
-        digests.extend(response.ok()?.rows.into_iter().map(|row| row.digest));
-    }
-    Some(digests)
 }

@@ -76,19 +76,6 @@ fn writes_become_visible_in_every_other_zone() {
 }
 
 #[test]
-fn backlog_drains_and_zones_converge_after_the_partition_heals() {
-    let report = run_experiment(
-        "drain --runs 2 --rate 2000 --seconds 3 --quiet-seconds 2 --delays-ms 5,10,15",
-    );
-    assert_eq!(rows(&report, "runs").len(), 2);
-    for run in rows(&report, "runs") {
-        assert!(run["backlog"].as_u64() > Some(500), "{run}");
-        let draining = &run["all"]["draining"];
-        assert!(draining["puts"].as_u64() > Some(0), "{run}");
-    }
-}
-
-#[test]
 fn majority_serves_and_minority_rejects_when_the_leader_zone_is_partitioned() {
     let report = run_experiment("leader --cuts 1 --shards 2 --delays-ms 5,10,15");
     assert_eq!(report["shards"].as_u64(), Some(2), "{report}");
