@@ -129,6 +129,14 @@ pub fn run(args: &RunArgs) -> ExitCode {
             print!("{}", experiment.text);
             return Ok(ExitCode::SUCCESS);
         }
+        if let Some(setting) = experiment
+            .local_setting()
+            .filter(|_| args.on != RunTarget::Local)
+        {
+            return Err(format!(
+                "{name} uses {setting}, which only local processes support: use --on local"
+            ));
+        }
         check_writable(args.report.as_deref())?;
         let experiment = match args.on {
             RunTarget::Docker => super::real::adapt_to_containers(&experiment)?,

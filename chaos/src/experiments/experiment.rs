@@ -3,10 +3,11 @@
 //!
 //! The same definition runs on the simulator (`simulated`) and on real processes (`real`).
 
-use az::SaturatingAs;
 use meridian_core::catalog::Policy;
 
+use super::fault::Fault;
 use super::guarantee::Guarantee;
+use super::topology::ClusterTopology;
 
 /// A parsed experiment file, with defaults filled in for every omitted setting.
 #[derive(Clone, Debug)]
@@ -39,41 +40,18 @@ impl Experiment {
         let ends = self.faults.iter().map(|fault| fault.end_ms(self.length_ms));
         (first.unwrap_or(0), ends.max().unwrap_or(self.length_ms))
     }
-}
 
-/// The zones and nodes of an experiment, and the network delays between the zones.
-#[derive(Clone, Debug)]
-pub struct ClusterTopology {
-    /// The names of the zones.
-    pub zones: Vec<String>,
-    /// The number of nodes in each zone. Nodes are named after their zone: `a1`, `a2`.
-    pub nodes_per_zone: u16,
-    /// The one-way delay from each zone to each other zone, in milliseconds.
-    pub delays_ms: Vec<Vec<u64>>,
-}
-
-impl ClusterTopology {
-    /// Returns the name of a node. Nodes are indexed from 0 across all zones.
-    pub fn node_name(&self, node: usize) -> String {
-        let per_zone = usize::from(self.nodes_per_zone.max(1));
-        let zone = self.zones.get(node / per_zone).map_or("", String::as_str);
-        format!("{zone}{}", node % per_zone + 1)
+    /// Returns the time at which the last fault is over, or 0 without faults.
+    pub fn last_fault_end_ms(&self) -> u64 {
+        let ends = self.faults.iter().map(|fault| fault.at_ms + fault.for_ms);
+        ends.max().unwrap_or(0)
     }
 
-    /// Returns the number of zones.
-    pub fn zone_count(&self) -> u16 {
-        self.zones.len().saturating_as::<u16>()
-    }
-
-    /// Returns the total number of nodes.
-    pub fn node_count(&self) -> usize {
-        self.zones.len() * usize::from(self.nodes_per_zone)
-    }
-
-    /// Returns the indexes of the nodes in `zone`. Zones and nodes are indexed from 0.
-    pub fn zone_nodes(&self, zone: usize) -> std::ops::Range<usize> {
-        let per_zone = usize::from(self.nodes_per_zone);
-        zone * per_zone..(zone + 1) * per_zone
+    /// Returns a setting of the file that only local processes support, if it has one.
+    pub fn local_setting(&self) -> Option<&'static str> {
+        let has_shards = self.keyspaces.iter().any(|one| one.shards.is_some());
+        let of_faults = self.faults.iter().find_map(Fault::local_setting);
+        of_faults.or_else(|| has_shards.then_some("shards"))
     }
 }
 
@@ -134,6 +112,8 @@ pub struct ExperimentKeyspace {
     pub label: String,
     /// The keyspace's settings. Zones are numbered from 1, in file order.
     pub policy: Policy,
+    /// The number of shards, if the file specifies it.
+    pub shards: Option<u32>,
     /// The guarantees to check.
     pub guarantees: Vec<Guarantee>,
     /// Whether the experiment file lists the guarantees to check, in its `hold` setting. Otherwise
@@ -152,176 +132,4 @@ impl ExperimentKeyspace {
     pub const fn requires(&self, guarantee: Guarantee, load: ExperimentLoad) -> bool {
         self.has_hold_list || load.always_exercises(guarantee)
     }
-}
-
-/// A fault that an experiment injects at a scheduled time.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Fault {
-    /// The start time, relative to the start of the load.
-    pub at_ms: u64,
-    /// The duration, or 0 for an instantaneous fault.
-    pub for_ms: u64,
-    /// The type of the fault, with its targets.
-    pub kind: FaultType,
-}
-
-/// The type of a fault, with its targets. A link is a directed pair of zones, `(from, to)`.
-#[derive(Clone, Debug, PartialEq)]
-pub enum FaultType {
-    /// A network partition: the links drop all messages. If an interval in milliseconds is given,
-    /// the links flap: they alternate between down and up for that long each.
-    Partition(Vec<(usize, usize)>, Option<u64>),
-    /// The links drop a quarter of all messages.
-    MessageLoss(Vec<(usize, usize)>),
-    /// The links delay messages by this many additional milliseconds.
-    Delay(Vec<(usize, usize)>, u64),
-    /// The nodes lose power, and restart when the fault ends.
-    Kill(FaultTarget),
-    /// The nodes are frozen, and resume with their state intact when the fault ends.
-    Pause(FaultTarget),
-    /// The nodes are restarted one at a time.
-    Restart(Vec<usize>),
-    /// The nodes are killed, and restart with empty disks.
-    LoseDisk(FaultTarget),
-    /// The nodes' disks run out of free space.
-    FillDisk(FaultTarget),
-    /// The nodes' fsyncs take about 250 ms.
-    SlowDisk(FaultTarget),
-    /// The nodes' wall clocks jump by this many milliseconds.
-    SetClock(Vec<usize>, i64),
-    /// The keyspace is changed to this replication mode.
-    ChangeMode(meridian_core::catalog::Mode),
-    /// The mirror in this zone is promoted, so that the zone becomes the home zone.
-    Promote(usize),
-}
-
-/// The nodes that a fault affects.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum FaultTarget {
-    /// The nodes with these indexes, starting at 0.
-    Nodes(Vec<usize>),
-    /// The node that leads the first shard when the fault starts.
-    Leader,
-}
-
-impl Fault {
-    /// Returns the time at which the fault ends. A clock jump, a mode change and a promotion last
-    /// until the end of the load, at `length_ms`.
-    pub const fn end_ms(&self, length_ms: u64) -> u64 {
-        match self.kind {
-            FaultType::SetClock(..) | FaultType::ChangeMode(_) | FaultType::Promote(_) => length_ms,
-            FaultType::Partition(..)
-            | FaultType::MessageLoss(_)
-            | FaultType::Delay(..)
-            | FaultType::Kill(_)
-            | FaultType::Pause(_)
-            | FaultType::Restart(_)
-            | FaultType::LoseDisk(_)
-            | FaultType::SlowDisk(_)
-            | FaultType::FillDisk(_) => self.at_ms + self.for_ms,
-        }
-    }
-
-    /// Returns a human-readable description of the fault.
-    pub fn describe(&self, topology: &ClusterTopology) -> String {
-        match &self.kind {
-            FaultType::Partition(links, None) => {
-                format!("network partition: {}", describe_links(links, topology))
-            }
-            FaultType::Partition(links, Some(flap_ms)) => {
-                let links = describe_links(links, topology);
-                format!("network partition that toggles every {flap_ms} ms: {links}")
-            }
-            FaultType::MessageLoss(links) => {
-                format!("25% message loss: {}", describe_links(links, topology))
-            }
-            FaultType::Delay(links, by_ms) => {
-                format!(
-                    "{by_ms} ms of added delay: {}",
-                    describe_links(links, topology)
-                )
-            }
-            FaultType::Kill(target) => format!("killed: {}", target.describe(topology)),
-            FaultType::Pause(target) => format!("paused: {}", target.describe(topology)),
-            FaultType::Restart(nodes) => {
-                let names = nodes.iter().map(|node| topology.node_name(*node));
-                let names = names.collect::<Vec<_>>().join(", ");
-                format!("rolling restart: {names}")
-            }
-            FaultType::LoseDisk(target) => format!("disk lost: {}", target.describe(topology)),
-            FaultType::FillDisk(target) => format!("disk full: {}", target.describe(topology)),
-            FaultType::SlowDisk(target) => format!("disk slow: {}", target.describe(topology)),
-            FaultType::SetClock(nodes, by_ms) => {
-                let hours = by_ms / 3_600_000;
-                let by = if hours == 0 {
-                    format!("{by_ms:+} ms")
-                } else {
-                    format!("{hours:+} h")
-                };
-                let nodes = FaultTarget::Nodes(nodes.clone());
-                format!("clock shifted by {by}: {}", nodes.describe(topology))
-            }
-            FaultType::ChangeMode(mode) => format!("mode changed to {}", mode.name()),
-            FaultType::Promote(zone) => format!(
-                "failover to the read-only mirror in zone {}",
-                topology.zones.get(*zone).map_or("", String::as_str)
-            ),
-        }
-    }
-
-    /// Returns the zones that the fault affects directly. If it targets the leader, changes the
-    /// mode or promotes a mirror, these are all zones.
-    pub fn affected_zones(&self, topology: &ClusterTopology) -> Vec<usize> {
-        let mut zones: Vec<usize> = match &self.kind {
-            FaultType::Partition(links, _)
-            | FaultType::MessageLoss(links)
-            | FaultType::Delay(links, _) => links.iter().flat_map(|(a, b)| [*a, *b]).collect(),
-            FaultType::Kill(target)
-            | FaultType::Pause(target)
-            | FaultType::LoseDisk(target)
-            | FaultType::SlowDisk(target)
-            | FaultType::FillDisk(target) => match target {
-                FaultTarget::Nodes(nodes) => zones_of_nodes(nodes, topology),
-                FaultTarget::Leader => (0..topology.zones.len()).collect(),
-            },
-            FaultType::Restart(nodes) | FaultType::SetClock(nodes, _) => {
-                zones_of_nodes(nodes, topology)
-            }
-            FaultType::ChangeMode(_) | FaultType::Promote(_) => (0..topology.zones.len()).collect(),
-        };
-        zones.sort_unstable();
-        zones.dedup();
-        zones
-    }
-}
-
-fn zones_of_nodes(nodes: &[usize], topology: &ClusterTopology) -> Vec<usize> {
-    let per_zone = usize::from(topology.nodes_per_zone.max(1));
-    nodes.iter().map(|node| node / per_zone).collect()
-}
-
-impl FaultTarget {
-    fn describe(&self, topology: &ClusterTopology) -> String {
-        match self {
-            Self::Leader => "the leader".to_owned(),
-            Self::Nodes(nodes) if nodes.len() == topology.node_count() => "all nodes".to_owned(),
-            Self::Nodes(nodes) => {
-                let names = nodes.iter().map(|node| topology.node_name(*node));
-                names.collect::<Vec<_>>().join(", ")
-            }
-        }
-    }
-}
-
-/// Formats links as text: `a – b` if both directions are included, and `a → b` if only one is.
-fn describe_links(links: &[(usize, usize)], topology: &ClusterTopology) -> String {
-    let name = |zone: &usize| topology.zones.get(*zone).map_or("", String::as_str);
-    let descriptions = links.iter().filter_map(|(from, to)| {
-        let is_two_way = links.contains(&(*to, *from));
-        (!is_two_way || from < to).then(|| {
-            let symbol = if is_two_way { "–" } else { "→" };
-            format!("{} {symbol} {}", name(from), name(to))
-        })
-    });
-    descriptions.collect::<Vec<_>>().join(", ")
 }

@@ -4,7 +4,7 @@
 //! This module has no checkers of its own. The `checkers` and `serializability` modules check the
 //! histories against the guarantees.
 //!
-//! * `experiment`: the definition of an experiment;
+//! * `experiment`, `topology` and `fault`: the definition of an experiment;
 //! * `file`: the TOML format;
 //! * `guarantee`: the guarantees that an experiment can check;
 //! * `guarantee_coverage`: the evidence needed to report that a guarantee held;
@@ -17,6 +17,7 @@ mod builtin;
 mod command;
 mod counterexample;
 pub mod experiment;
+pub mod fault;
 pub mod file;
 pub mod guarantee;
 mod guarantee_coverage;
@@ -29,6 +30,7 @@ mod simulated;
 mod summary;
 mod text_report;
 mod time_series;
+pub mod topology;
 mod unreplicated_writes;
 
 pub use command::heal;

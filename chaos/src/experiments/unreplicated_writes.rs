@@ -9,10 +9,10 @@ use std::ops::Range;
 
 use meridian_core::catalog::Mode;
 
-use super::experiment::{
-    ClusterTopology, Experiment, ExperimentKeyspace, Fault, FaultTarget, FaultType,
-};
+use super::experiment::{Experiment, ExperimentKeyspace};
+use super::fault::{Fault, FaultTarget, FaultType};
 use super::recorded_op::RecordedOp;
+use super::topology::ClusterTopology;
 
 /// The interval at which the fault schedule is sampled, to find the periods in which a zone is
 /// isolated.
@@ -110,9 +110,11 @@ fn blocks_link(
         | FaultType::LoseDisk(FaultTarget::Nodes(nodes)) => {
             topology.zone_nodes(to).all(|node| nodes.contains(&node))
         }
-        FaultType::Kill(FaultTarget::Leader)
-        | FaultType::Pause(FaultTarget::Leader)
-        | FaultType::LoseDisk(FaultTarget::Leader)
+        FaultType::Kill(_)
+        | FaultType::Pause(_)
+        | FaultType::LoseDisk(_)
+        | FaultType::Isolate(_)
+        | FaultType::Split(_)
         | FaultType::MessageLoss(_)
         | FaultType::Delay(..)
         | FaultType::Restart(_)

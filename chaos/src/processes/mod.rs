@@ -47,7 +47,7 @@ pub mod redis;
 pub mod redis_reads;
 mod repeated_runs;
 mod replication_backlog;
-mod shard_leaders;
+pub(crate) mod shard_leaders;
 mod three_zone_cluster;
 mod timed_client;
 pub mod watch;

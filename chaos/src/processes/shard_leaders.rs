@@ -5,7 +5,7 @@ use meridian_client::Admin;
 use meridian_client::proto::admin::v1 as admin;
 
 /// Returns the name of the leader with the highest term that any node knows, or `None` if none knows one.
-pub(super) async fn newest_leader(cluster: &Admin, keyspace: &str, shard: u32) -> Option<String> {
+pub(crate) async fn newest_leader(cluster: &Admin, keyspace: &str, shard: u32) -> Option<String> {
     let responses =
         cluster.each_node(|node| async move { node.topology(admin::TopologyRequest {}).await });
     let topologies = responses.await.into_iter();

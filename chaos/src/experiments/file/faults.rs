@@ -1,13 +1,15 @@
-//! Parses the `[[fault]]` tables. Each has a start time (`at`), exactly one fault type, and a
-//! duration (`for`).
+//! Parses the `[[fault]]` tables. Each has a start (`at` or `after`), exactly one fault type, and
+//! a duration (`for`).
 
 use az::SaturatingAs;
 use serde::Deserialize;
 use toml::Spanned;
 
 use super::error::{ParseError, parse_in_range};
-use super::value_parsers::{LENGTH_MS_MAX, duration_ms, offset_ms, zone_indexes};
-use crate::experiments::experiment::{ClusterTopology, Fault, FaultTarget, FaultType};
+use super::targets::{RawTargetNames, chosen_target, parse_links, parse_nodes, parse_target};
+use super::value_parsers::{LENGTH_MS_MAX, duration_ms, offset_ms};
+use crate::experiments::fault::{Fault, FaultType, Wait};
+use crate::experiments::topology::ClusterTopology;
 use meridian_core::catalog::Mode;
 
 /// The interval between the nodes of a rolling restart. It is long enough for each node to be
@@ -18,22 +20,18 @@ pub(in crate::experiments) const RESTART_EVERY_MS: u64 = 5_000;
 const DISK_LOSS_DOWNTIME_MS: u64 = 2_000;
 
 /// Maximum number of faults in an experiment.
-const FAULTS_MAX: usize = 100;
+const FAULTS_MAX: usize = 1_000;
 
-const FAULT_KEYS: &str =
-    "cut, loss, slow, kill, pause, restart, lose-disk, fill-disk, slow-disk, clock, alter, promote";
+/// Maximum number of shards of an experiment's keyspace, whose nodes share one machine.
+pub(super) const SHARDS_MAX: u32 = 256;
 
-#[derive(Clone, Debug, Deserialize)]
-#[serde(untagged)]
-pub(super) enum RawTargetNames {
-    One(String),
-    Several(Vec<String>),
-}
+const FAULT_KEYS: &str = "cut, loss, slow, kill, pause, restart, lose-disk, fill-disk, slow-disk, clock, alter, split, promote";
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct RawFault {
-    at: Spanned<String>,
+    at: Option<Spanned<String>>,
+    after: Option<Spanned<String>>,
     r#for: Option<Spanned<String>>,
     every: Option<Spanned<String>>,
     times: Option<Spanned<usize>>,
@@ -51,6 +49,7 @@ pub(super) struct RawFault {
     slow_disk: Option<Spanned<RawTargetNames>>,
     clock: Option<Spanned<RawTargetNames>>,
     alter: Option<Spanned<String>>,
+    split: Option<Spanned<u32>>,
     promote: Option<Spanned<String>>,
 }
 
@@ -70,9 +69,21 @@ pub(super) fn parse_faults(
     raw: &[Spanned<RawFault>],
     topology: &ClusterTopology,
 ) -> Result<Vec<Fault>, ParseError> {
-    let mut faults = Vec::new();
+    let mut faults: Vec<Fault> = Vec::new();
     for table in raw {
-        faults.extend(repeat(table, parse_fault(table, topology)?)?);
+        let mut first = parse_fault(table, topology)?;
+        if let Some(previous) = faults.last() {
+            if previous.after.is_some() != first.after.is_some() {
+                let message =
+                    "fault: `at` and `after` cannot be mixed; use one of them for all faults";
+                return Err(ParseError::at(table, message));
+            }
+            if first.after.is_some() {
+                first.at_ms += previous.at_ms + previous.for_ms;
+            }
+        }
+
+        faults.extend(repeat(table, first)?);
         if faults.len() > FAULTS_MAX {
             let message = format!("fault: an experiment can have at most {FAULTS_MAX} faults");
             return Err(ParseError::at(table, message));
@@ -83,32 +94,54 @@ pub(super) fn parse_faults(
 
 /// Returns the occurrences that `every` and `times` specify, starting with `first`.
 fn repeat(table: &Spanned<RawFault>, first: Fault) -> Result<Vec<Fault>, ParseError> {
-    let (every, times) = match (&table.get_ref().every, &table.get_ref().times) {
-        (None, None) => return Ok(vec![first]),
-        (Some(every), Some(times)) => (every, times),
-        (Some(_), None) | (None, Some(_)) => {
-            return Err(ParseError::at(
-                table,
-                "fault: a repeated fault needs both `every` and `times`",
-            ));
+    let raw = table.get_ref();
+    let every_ms = match (first.after, &raw.every, &raw.times) {
+        (Some(Wait::Time(pause_ms)), None, _) => pause_ms + first.for_ms,
+        (Some(_), Some(every), _) => {
+            let message =
+                "every: this setting needs `at`; with `after`, `times` alone repeats the fault";
+            return Err(ParseError::at(every, message));
+        }
+        (None, None, None) => return Ok(vec![first]),
+        (None, Some(every), Some(_)) => parse_interval(every, first.for_ms)?,
+        (None, Some(_), None) | (None, None, Some(_)) => {
+            let message = "fault: a repeated fault needs both `every` and `times`";
+            return Err(ParseError::at(table, message));
         }
     };
 
-    let every_ms = duration_ms("every", every)?;
-    if every_ms <= first.for_ms || every_ms > LENGTH_MS_MAX {
-        let message = format!(
-            "every: the interval must be longer than the fault ({} ms), and at most one hour",
-            first.for_ms
-        );
-        return Err(ParseError::at(every, message));
-    }
-
-    let times = parse_in_range("times", Some(times), 1, (1, FAULTS_MAX))?;
+    let times = parse_in_range("times", raw.times.as_ref(), 1, (1, FAULTS_MAX))?;
     let occurrence = |nth: u64| Fault {
         at_ms: first.at_ms + nth * every_ms,
         ..first.clone()
     };
     Ok((0..).take(times).map(occurrence).collect())
+}
+
+fn parse_interval(every: &Spanned<String>, for_ms: u64) -> Result<u64, ParseError> {
+    let every_ms = duration_ms("every", every)?;
+    if every_ms <= for_ms || every_ms > LENGTH_MS_MAX {
+        let message = format!(
+            "every: the interval must be longer than the fault ({for_ms} ms), and at most one hour"
+        );
+        return Err(ParseError::at(every, message));
+    }
+    Ok(every_ms)
+}
+
+/// Returns the start time of a fault, which with `after` is relative to the end of the previous one.
+fn parse_start(table: &Spanned<RawFault>) -> Result<(u64, Option<Wait>), ParseError> {
+    match (&table.get_ref().at, &table.get_ref().after) {
+        (Some(at), None) => Ok((duration_ms("at", at)?, None)),
+        (None, Some(after)) => {
+            let pause_ms = duration_ms("after", after)?;
+            Ok((pause_ms, Some(Wait::Time(pause_ms))))
+        }
+        (Some(_), Some(_)) | (None, None) => Err(ParseError::at(
+            table,
+            "fault: each [[fault]] needs either `at` or `after`",
+        )),
+    }
 }
 
 fn parse_fault(
@@ -141,7 +174,7 @@ fn parse_fault(
             ));
         }
     };
-    let at_ms = duration_ms("at", &raw.at)?;
+    let (at_ms, after) = parse_start(spanned)?;
     if at_ms.saturating_add(for_ms) > LENGTH_MS_MAX {
         let message =
             "fault: the experiment would exceed the limit of one hour; reduce `at` or `for`";
@@ -149,6 +182,7 @@ fn parse_fault(
     }
     Ok(Fault {
         at_ms,
+        after,
         for_ms,
         kind,
     })
@@ -177,7 +211,16 @@ impl RawFault {
             .as_ref()
             .is_some_and(|one_way| *one_way.get_ref());
         let links = |field, zones| parse_links(field, zones, one_way, topology);
-        if let Some(zones) = &self.cut {
+        let chosen = self
+            .cut
+            .as_ref()
+            .and_then(|zones| match zones.get_ref().as_slice() {
+                [name] => chosen_target(name),
+                [..] => None,
+            });
+        if let Some(target) = chosen {
+            kinds.push((FaultType::Isolate(target), DurationRule::Required));
+        } else if let Some(zones) = &self.cut {
             let flap = self.flap.as_ref().map(|flap| duration_ms("flap", flap));
             let flap = flap.transpose()?.map(|ms| ms.max(10));
             kinds.push((
@@ -272,6 +315,10 @@ impl RawFault {
             })?;
             kinds.push((FaultType::ChangeMode(found), DurationRule::Fixed(0)));
         }
+        if let Some(shards) = &self.split {
+            let shards = parse_in_range("split", Some(shards), 2, (2, SHARDS_MAX))?;
+            kinds.push((FaultType::Split(shards), DurationRule::Fixed(0)));
+        }
         if let Some(zone) = &self.promote {
             let found = topology
                 .zones
@@ -298,7 +345,9 @@ impl RawFault {
             FaultType::MessageLoss(_) => (true, false, false),
             FaultType::Delay(..) => (true, false, true),
             FaultType::SetClock(..) => (false, false, true),
-            FaultType::Kill(_)
+            FaultType::Isolate(_)
+            | FaultType::Split(_)
+            | FaultType::Kill(_)
             | FaultType::Pause(_)
             | FaultType::Restart(_)
             | FaultType::LoseDisk(_)
@@ -329,114 +378,4 @@ impl RawFault {
             None => Ok(()),
         }
     }
-}
-
-/// Returns the links between the listed zones. If only one zone is listed, returns its links to all
-/// other zones.
-fn parse_links(
-    field: &str,
-    zones: &Spanned<Vec<String>>,
-    one_way: bool,
-    topology: &ClusterTopology,
-) -> Result<Vec<(usize, usize)>, ParseError> {
-    let indexes = zone_indexes(field, zones, &topology.zones)?;
-    let mut links = Vec::new();
-    match *indexes.as_slice() {
-        [] => {
-            return Err(ParseError::at(
-                zones,
-                format!("{field}: list at least one zone"),
-            ));
-        }
-        [zone] => {
-            let others = (0..topology.zones.len()).filter(|other| *other != zone);
-            links.extend(others.map(|other| (zone, other)));
-        }
-        [_, _, _, ..] if one_way => {
-            let message = format!(
-                "{field}: with one-way = true, list one zone (the sender) or two (the sender and the receiver)"
-            );
-            return Err(ParseError::at(zones, message));
-        }
-        [..] => {
-            for (nth, from) in indexes.iter().enumerate() {
-                links.extend(indexes.iter().skip(nth + 1).map(|to| (*from, *to)));
-            }
-        }
-    }
-    if links.is_empty() || links.iter().any(|(from, to)| from == to) {
-        let message = format!("{field}: this fault needs two different zones");
-        return Err(ParseError::at(zones, message));
-    }
-    if !one_way {
-        let reversed: Vec<(usize, usize)> = links.iter().map(|(from, to)| (*to, *from)).collect();
-        links.extend(reversed);
-    }
-    Ok(links)
-}
-
-/// Parses a list of target nodes like `parse_target`, but rejects `leader`.
-fn parse_nodes(
-    field: &str,
-    names: &Spanned<RawTargetNames>,
-    topology: &ClusterTopology,
-) -> Result<Vec<usize>, ParseError> {
-    match parse_target(field, names, topology)? {
-        FaultTarget::Nodes(nodes) => Ok(nodes),
-        FaultTarget::Leader => {
-            let message = format!(
-                "{field}: \"leader\" is not supported here; specify nodes, zones or \"all\""
-            );
-            Err(ParseError::at(names, message))
-        }
-    }
-}
-
-/// Parses the target of a fault: node names, zone names (which select all nodes of the zone),
-/// `all`, or `leader`.
-fn parse_target(
-    field: &str,
-    names: &Spanned<RawTargetNames>,
-    topology: &ClusterTopology,
-) -> Result<FaultTarget, ParseError> {
-    let given = match names.get_ref() {
-        RawTargetNames::One(name) => std::slice::from_ref(name),
-        RawTargetNames::Several(names) => names.as_slice(),
-    };
-    if given.iter().any(|name| name == "leader") {
-        let problem = "\"leader\" cannot be combined with other targets";
-        return match given {
-            [_] => Ok(FaultTarget::Leader),
-            [..] => Err(ParseError::at(names, format!("{field}: {problem}"))),
-        };
-    }
-    let mut nodes = Vec::new();
-    for name in given {
-        let all = 0..topology.node_count();
-        let matching: Vec<usize> = match topology.zones.iter().position(|zone| zone == name) {
-            Some(zone) => topology.zone_nodes(zone).collect(),
-            None if name == "all" => all.collect(),
-            None => all
-                .filter(|node| topology.node_name(*node) == *name)
-                .collect(),
-        };
-        if matching.is_empty() {
-            let zone = topology.zones.first().map_or("", String::as_str);
-            let message = format!(
-                "{field}: unknown target {name:?}, expected a node such as {zone}1, a zone ({}), \"all\" or \"leader\"",
-                topology.zones.join(", ")
-            );
-            return Err(ParseError::at(names, message));
-        }
-        nodes.extend(matching);
-    }
-    nodes.sort_unstable();
-    nodes.dedup();
-    if nodes.is_empty() {
-        return Err(ParseError::at(
-            names,
-            format!("{field}: list at least one node"),
-        ));
-    }
-    Ok(FaultTarget::Nodes(nodes))
 }

@@ -6,12 +6,12 @@ use meridian_core::catalog::{AckRequirement, Mode, OnZoneLoss, Policy};
 use serde::Deserialize;
 use toml::Spanned;
 
-use super::error::{ParseError, parse_choice};
+use super::error::{ParseError, parse_choice, parse_in_range};
+use super::faults::SHARDS_MAX;
 use super::value_parsers::duration_ms;
-use crate::experiments::experiment::{
-    ClusterTopology, ExperimentKeyspace, ExperimentLoad, ReadConsistency,
-};
+use crate::experiments::experiment::{ExperimentKeyspace, ExperimentLoad, ReadConsistency};
 use crate::experiments::guarantee::Guarantee;
+use crate::experiments::topology::ClusterTopology;
 
 /// Maximum number of keyspaces in an experiment. It is small because the report displays them side
 /// by side.
@@ -27,6 +27,7 @@ pub(super) struct RawKeyspace {
     home: Option<Spanned<String>>,
     interval: Option<Spanned<String>>,
     read_leases: Option<Spanned<String>>,
+    shards: Option<Spanned<u32>>,
     hold: Option<Spanned<Vec<String>>>,
 }
 
@@ -43,6 +44,7 @@ pub(super) fn parse_keyspaces(
         return Ok(vec![ExperimentKeyspace {
             label: Mode::Async.name().to_owned(),
             policy: Policy::default(),
+            shards: None,
             guarantees: parse_guarantees(None, Mode::Async, load)?,
             has_hold_list: false,
             read_leases: ReadLeases::Off,
@@ -140,9 +142,15 @@ fn parse_keyspace(
         read_leases: parse_read_leases(raw, mode, topology)?,
         label,
         policy,
+        shards: parse_shards(raw)?,
         guarantees: parse_guarantees(raw.hold.as_ref(), mode, load)?,
         has_hold_list: raw.hold.is_some(),
     })
+}
+
+fn parse_shards(raw: &RawKeyspace) -> Result<Option<u32>, ParseError> {
+    let parse = |shards| parse_in_range("shards", Some(shards), 1, (1, SHARDS_MAX));
+    raw.shards.as_ref().map(parse).transpose()
 }
 
 fn default_label(policy: &Policy) -> String {

@@ -8,6 +8,7 @@ mod error;
 mod faults;
 mod keyspaces;
 mod load;
+mod targets;
 #[cfg(test)]
 mod tests;
 mod topology;
@@ -18,8 +19,10 @@ use std::fmt;
 use serde::Deserialize;
 use toml::Spanned;
 
-use super::experiment::{ClusterTopology, Experiment, Fault, FaultType};
+use super::experiment::Experiment;
+use super::fault::{Fault, FaultType};
 use super::guarantee::Guarantee;
+use super::topology::ClusterTopology;
 use error::ParseError;
 pub(super) use faults::RESTART_EVERY_MS;
 use faults::{RawFault, parse_faults};

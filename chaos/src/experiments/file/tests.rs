@@ -1,7 +1,7 @@
 //! Tests that parse valid and invalid experiment files.
 
 use super::*;
-use crate::experiments::experiment::{FaultTarget, FaultType};
+use crate::experiments::fault::{FaultTarget, FaultType, Wait};
 use crate::experiments::guarantee::Guarantee;
 
 const EXAMPLE: &str = r#"about = "Frankfurt and Paris cut from each other"
@@ -44,6 +44,26 @@ fn repeated_fault_occurs_at_each_interval() {
         [(5_000, 15_000), (25_000, 15_000), (45_000, 15_000)]
     );
     assert_eq!(experiment.length_ms, 70_000);
+}
+
+#[test]
+fn faults_with_after_follow_each_other_and_need_local_processes() {
+    let text = r#"about = "x"
+        fault = [
+            { after = "2s", kill = "any-node", for = "1s", times = 2 },
+            { after = "1s", cut = ["leader"], for = "3s" },
+        ]"#;
+    let experiment = parse("mine", text).unwrap();
+
+    let starts: Vec<_> = experiment.faults.iter().map(|fault| fault.at_ms).collect();
+    assert_eq!(starts, [2_000, 5_000, 7_000]);
+    assert_eq!(experiment.faults[1].after, Some(Wait::Time(2_000)));
+    assert_eq!(
+        experiment.faults[2].kind,
+        FaultType::Isolate(FaultTarget::Leader)
+    );
+    assert_eq!(experiment.local_setting(), Some("after"));
+    assert_eq!(parse("mine", EXAMPLE).unwrap().local_setting(), None);
 }
 
 /// Replaces `line` in `EXAMPLE` with `replacement` and returns the parse error, or an empty string
@@ -101,7 +121,7 @@ const INVALID_CASES: &[(&str, &str, &str)] = &[
     (
         "for = \"15s\"",
         "for = \"1s\"\nevery = \"2s\"\ntimes = 0",
-        "line 12: times: 0 is not between 1 and 100",
+        "line 12: times: 0 is not between 1 and 1000",
     ),
     (
         "for = \"15s\"",
@@ -164,6 +184,26 @@ const INVALID_CASES: &[(&str, &str, &str)] = &[
         "line 6: mode: sync needs at least 3 zones",
     ),
     ("about =", "about", "line 1: "),
+    (
+        "at = \"5s\"",
+        "",
+        "line 7: fault: each [[fault]] needs either `at` or `after`",
+    ),
+    (
+        "at = \"5s\"",
+        "after = \"5s\"\nevery = \"1m\"",
+        "line 9: every: this setting needs `at`",
+    ),
+    (
+        "for = \"15s\"",
+        "for = \"15s\"\n[[fault]]\nafter = \"1s\"\nsplit = 8",
+        "line 11: fault: `at` and `after` cannot be mixed",
+    ),
+    (
+        "mode = \"sync\"",
+        "mode = \"sync\"\nshards = 0",
+        "line 7: shards: 0 is not between 1 and 256",
+    ),
 ];
 
 #[test]

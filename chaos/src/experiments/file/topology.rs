@@ -7,12 +7,12 @@ use toml::Spanned;
 use super::RawFile;
 use super::error::{ParseError, parse_in_range};
 use super::value_parsers::{duration_ms, zone_indexes};
-use crate::experiments::experiment::ClusterTopology;
+use crate::experiments::topology::ClusterTopology;
 
 /// Maximum number of zones, limited by the capacity of the simulator and of a single machine.
 const ZONES_MAX: usize = 5;
 /// Maximum number of nodes per zone.
-const NODES_MAX: u16 = 3;
+const NODES_MAX: u16 = 5;
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]

@@ -4,7 +4,7 @@
 
 use az::SaturatingAs;
 
-use crate::experiments::experiment::{Fault, FaultTarget, FaultType};
+use crate::experiments::fault::{Fault, FaultTarget, FaultType};
 use crate::experiments::file::RESTART_EVERY_MS;
 
 /// The downtime of each node in a rolling restart.
@@ -16,6 +16,9 @@ const RESTART_DOWNTIME_MS: u64 = 500;
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum TimelineStep {
     Partition(Vec<(usize, usize)>, bool),
+    /// Partitions the zone of the target from all others.
+    Isolate(usize, FaultTarget),
+    Reconnect(usize),
     MessageLoss(Vec<(usize, usize)>, bool),
     Delay(Vec<(usize, usize)>, u64),
     Kill(usize, FaultTarget),
@@ -26,6 +29,7 @@ pub(super) enum TimelineStep {
     Pause(usize, FaultTarget),
     Resume(usize),
     ChangeMode(meridian_core::catalog::Mode),
+    Split(u32),
 }
 
 /// Returns the steps of all faults with their times in milliseconds, sorted by time. Fails if a
@@ -39,7 +43,7 @@ pub(super) fn schedule_steps(faults: &[Fault]) -> Result<Vec<(u64, TimelineStep)
     Ok(steps)
 }
 
-fn fault_steps(index: usize, fault: &Fault) -> Result<Vec<(u64, TimelineStep)>, String> {
+pub(super) fn fault_steps(index: usize, fault: &Fault) -> Result<Vec<(u64, TimelineStep)>, String> {
     let (begin, end) = (fault.at_ms, fault.at_ms + fault.for_ms);
     let both = |first: TimelineStep, last: TimelineStep| vec![(begin, first), (end, last)];
     Ok(match &fault.kind {
@@ -48,6 +52,10 @@ fn fault_steps(index: usize, fault: &Fault) -> Result<Vec<(u64, TimelineStep)>, 
             TimelineStep::Partition(links.clone(), false),
         ),
         FaultType::Partition(links, Some(flap_ms)) => flap_steps(links, *flap_ms, begin, end),
+        FaultType::Isolate(target) => both(
+            TimelineStep::Isolate(index, target.clone()),
+            TimelineStep::Reconnect(index),
+        ),
         FaultType::MessageLoss(links) => both(
             TimelineStep::MessageLoss(links.clone(), true),
             TimelineStep::MessageLoss(links.clone(), false),
@@ -80,6 +88,7 @@ fn fault_steps(index: usize, fault: &Fault) -> Result<Vec<(u64, TimelineStep)>, 
             (0..).zip(nodes).flat_map(restart).collect()
         }
         FaultType::ChangeMode(mode) => vec![(begin, TimelineStep::ChangeMode(*mode))],
+        FaultType::Split(shards) => vec![(begin, TimelineStep::Split(*shards))],
         FaultType::FillDisk(_)
         | FaultType::SlowDisk(_)
         | FaultType::SetClock(..)
@@ -127,6 +136,7 @@ mod tests {
     fn simulator_only_fault_is_rejected() {
         let fault = Fault {
             at_ms: 0,
+            after: None,
             for_ms: 0,
             kind: FaultType::SetClock(vec![0], 5),
         };

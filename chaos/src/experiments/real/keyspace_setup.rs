@@ -15,7 +15,8 @@ pub(super) const KEYSPACE: &str = "lab";
 /// keyspace.
 pub(super) const OWNER_KEY: &str = "made-by-process";
 
-const SHARDS: u32 = 4;
+/// The default number of shards.
+pub(super) const SHARDS: u32 = 4;
 /// The number of keys that are read to test whether a zone serves the keyspace. It is enough to
 /// cover every shard.
 const PROBE_KEYS: u32 = 32;
@@ -39,7 +40,7 @@ pub(super) async fn create(
     };
     let request = admin::KeyspaceCreateRequest {
         name: KEYSPACE.to_owned(),
-        shards: SHARDS,
+        shards: keyspace.shards.unwrap_or(SHARDS),
         policy: Some(admin::Policy {
             mode: policy.mode.name().to_owned(),
             ack: if_sync(if policy.ack == AckRequirement::All {

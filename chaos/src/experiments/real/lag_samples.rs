@@ -8,30 +8,49 @@ use meridian_client::proto::admin::v1 as admin;
 use meridian_client::{Client, ReadLevel, ReadOptions};
 use meridian_core::catalog::Mode;
 
+use super::keyspace_setup::KEYSPACE;
 use crate::experiments::time_series;
+use crate::workloads::WorkloadSession;
 
 /// The lag in milliseconds, by zone. A zone whose lag is unknown has no entry.
 type ZoneLags = BTreeMap<String, u64>;
 
-/// Samples with one client for each zone.
-pub(super) async fn collect(
-    clients: Vec<Client>,
-    keyspace: &str,
-    mode: Mode,
-    length_ms: u64,
-) -> Vec<ZoneLags> {
-    let step = Duration::from_millis(time_series::step_ms(length_ms));
-    let mut ticks = tokio::time::interval(step);
+/// The lags at regular intervals from the start of the load.
+pub(super) struct LagSamples {
+    step_ms: u64,
+    lags: Vec<ZoneLags>,
+}
 
-    let mut lags = Vec::new();
-    for _ in 0..length_ms / time_series::step_ms(length_ms) {
-        ticks.tick().await;
-        lags.push(match clients.first() {
-            Some(client) if mode != Mode::Snapshot => backlog_ages(client, keyspace).await,
-            Some(_) | None => snapshot_ages(&clients, step).await,
-        });
+impl LagSamples {
+    /// Samples with one client for each zone, until the session stops. `length_ms` is the planned length of the run.
+    pub(super) async fn collect(
+        clients: Vec<Client>,
+        mode: Mode,
+        length_ms: u64,
+        session: WorkloadSession,
+    ) -> Self {
+        let step_ms = time_series::step_ms(length_ms);
+        let step = Duration::from_millis(step_ms);
+        let mut ticks = tokio::time::interval(step);
+
+        let mut lags = Vec::new();
+        while !session.is_stopped() {
+            ticks.tick().await;
+            lags.push(match clients.first() {
+                Some(client) if mode != Mode::Snapshot => backlog_ages(client, KEYSPACE).await,
+                Some(_) | None => snapshot_ages(&clients, step).await,
+            });
+        }
+        Self { step_ms, lags }
     }
-    lags
+
+    /// Returns the lag of `zone` at the time `at_ms`, if it is known.
+    pub(super) fn lag_ms(&self, zone: &str, at_ms: u64) -> Option<u64> {
+        let lags = self
+            .lags
+            .get((at_ms / self.step_ms).saturating_as::<usize>())?;
+        lags.get(zone).copied()
+    }
 }
 
 async fn backlog_ages(client: &Client, keyspace: &str) -> ZoneLags {

@@ -4,16 +4,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use meridian_client::proto::admin::v1 as admin;
 use meridian_client::{Admin, Client};
+use rand::rngs::SmallRng;
+use rand::{Rng, SeedableRng};
+use tokio::time::{Instant, sleep};
 
 use super::backend::ClusterBackend;
-use super::error_text;
 use super::fault_timeline::TimelineStep;
-use super::keyspace_setup::KEYSPACE;
+use super::keyspace_setup::{KEYSPACE, SHARDS};
 use super::power_loss::PowerLossDisks;
 use super::zone_links::ZoneLinks;
-use crate::experiments::experiment::{Experiment, FaultTarget};
+use super::{POLL_INTERVAL, READY_TIMEOUT, keyspace_changes};
+use crate::experiments::experiment::Experiment;
+use crate::experiments::fault::FaultTarget;
+use crate::processes::shard_leaders::newest_leader;
 
 /// Timeout of an admin call, so that a paused node cannot block the experiment for longer.
 const ADMIN_TIMEOUT: Duration = Duration::from_secs(2);
@@ -25,7 +29,13 @@ pub(super) struct LiveCluster<S> {
     pub(super) disks: Option<PowerLossDisks>,
     nodes: Vec<String>,
     links: ZoneLinks,
-    admin: Admin,
+    pub(super) admin: Admin,
+    /// The number of shards that the keyspace was created with.
+    pub(super) shards: u32,
+    /// Chooses the random targets.
+    rng: SmallRng,
+    /// The links that each `Isolate` step has cut, by fault index.
+    isolated: BTreeMap<usize, Vec<(usize, usize)>>,
     /// The nodes that each fault affected, by fault index.
     affected: BTreeMap<usize, Vec<usize>>,
     down: BTreeSet<usize>,
@@ -34,7 +44,11 @@ pub(super) struct LiveCluster<S> {
 
 impl<S: ClusterBackend> LiveCluster<S> {
     /// Connects to the cluster and applies the experiment's network delays between the zones.
-    pub(super) async fn new(experiment: &Experiment, backend: S) -> Result<Self, String> {
+    pub(super) async fn new(
+        experiment: &Experiment,
+        backend: S,
+        seed: u64,
+    ) -> Result<Self, String> {
         let zones = backend.zones();
         let first = zones.first().ok_or("the cluster has no zones")?;
         let admin = backend.client(first, ADMIN_TIMEOUT).await?.admin();
@@ -42,6 +56,9 @@ impl<S: ClusterBackend> LiveCluster<S> {
             nodes: backend.nodes(),
             links: ZoneLinks::new(zones, experiment),
             admin,
+            shards: SHARDS,
+            rng: SmallRng::seed_from_u64(seed),
+            isolated: BTreeMap::new(),
             backend,
             disks: None,
             affected: BTreeMap::new(),
@@ -66,9 +83,11 @@ impl<S: ClusterBackend> LiveCluster<S> {
     /// partition.
     pub(super) async fn apply_step(&mut self, step: TimelineStep) -> Result<(), String> {
         match step {
-            TimelineStep::Partition(links, is_start) => {
-                let remaining = self.backend.cut(&links, is_start)?;
-                self.links.set_cut(&remaining, is_start);
+            TimelineStep::Partition(links, is_start) => self.cut(&links, is_start)?,
+            TimelineStep::Isolate(fault, target) => self.isolate(fault, &target).await?,
+            TimelineStep::Reconnect(fault) => {
+                let links = self.isolated.remove(&fault).unwrap_or_default();
+                self.cut(&links, false)?;
             }
             TimelineStep::MessageLoss(links, is_start) => self.links.set_lossy(&links, is_start),
             TimelineStep::Delay(links, by_ms) => self.links.set_extra_delay(&links, by_ms),
@@ -78,11 +97,11 @@ impl<S: ClusterBackend> LiveCluster<S> {
             TimelineStep::Pause(fault, target) => return self.pause(fault, &target).await,
             TimelineStep::Resume(fault) => self.resume(fault)?,
             TimelineStep::ChangeMode(mode) => {
-                let policy = admin::Policy {
-                    mode: mode.name().to_owned(),
-                    ..admin::Policy::default()
-                };
-                return Box::pin(self.alter(policy)).await;
+                let home = self.backend.zones().into_iter().next().unwrap_or_default();
+                return keyspace_changes::change_mode(&self.admin, mode, home).await;
+            }
+            TimelineStep::Split(shards) => {
+                return keyspace_changes::split(&self.admin, shards).await;
             }
         }
         self.links.send_to_nodes(&self.admin).await;
@@ -100,27 +119,49 @@ impl<S: ClusterBackend> LiveCluster<S> {
         Ok(())
     }
 
-    async fn resolve_target(&self, target: &FaultTarget) -> Vec<usize> {
-        match target {
-            FaultTarget::Nodes(nodes) => nodes.clone(),
-            FaultTarget::Leader => vec![self.find_leader().await.unwrap_or(0)],
-        }
+    fn cut(&mut self, links: &[(usize, usize)], is_start: bool) -> Result<(), String> {
+        let remaining = self.backend.cut(links, is_start)?;
+        self.links.set_cut(&remaining, is_start);
+        Ok(())
     }
 
-    /// Returns the node that leads the first shard, according to the first node that responds.
-    async fn find_leader(&self) -> Option<usize> {
-        let response = self
-            .admin
-            .any_node(|node| async move { node.topology(admin::TopologyRequest {}).await });
-        let leaders = response.await.ok()?.leaders;
-        let is_first_shard =
-            |leader: &&admin::LeaderHint| leader.keyspace == KEYSPACE && leader.shard == 0;
-        let name = &leaders.iter().find(is_first_shard)?.node;
-        self.nodes.iter().position(|node| node == name)
+    async fn isolate(&mut self, fault: usize, target: &FaultTarget) -> Result<(), String> {
+        let node = self.resolve_target(target).await?.pop().unwrap_or(0);
+        let zone = node * self.backend.zones().len() / self.nodes.len();
+
+        let links = self.links.of_zone(zone);
+        self.cut(&links, true)?;
+        self.isolated.insert(fault, links);
+        Ok(())
+    }
+
+    async fn resolve_target(&mut self, target: &FaultTarget) -> Result<Vec<usize>, String> {
+        let shard = match target {
+            FaultTarget::Nodes(nodes) => return Ok(nodes.clone()),
+            FaultTarget::AnyNode => return Ok(vec![self.rng.random_range(0..self.nodes.len())]),
+            FaultTarget::Leader => 0,
+            FaultTarget::AnyLeader => self.rng.random_range(0..self.shards),
+        };
+
+        let deadline = Instant::now() + READY_TIMEOUT;
+        while Instant::now() < deadline {
+            let leader = newest_leader(&self.admin, KEYSPACE, shard).await;
+            if let Some(node) = self
+                .nodes
+                .iter()
+                .position(|node| Some(node) == leader.as_ref())
+            {
+                return Ok(vec![node]);
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+        Err(format!(
+            "timed out waiting for shard {shard} to elect a leader"
+        ))
     }
 
     async fn kill(&mut self, fault: usize, target: &FaultTarget) -> Result<(), String> {
-        let nodes = self.resolve_target(target).await;
+        let nodes = self.resolve_target(target).await?;
         let mut alive = nodes.clone();
         alive.retain(|node| self.down.insert(*node));
         // A killed node is no longer paused, and must not be resumed later.
@@ -145,15 +186,22 @@ impl<S: ClusterBackend> LiveCluster<S> {
         if nodes.is_empty() {
             return Ok(());
         }
-        self.backend
-            .start(&self.node_names(&nodes), wipe_disks)
-            .await?;
-        self.links.send_to_nodes(&self.admin).await;
-        Ok(())
+        let names = self.node_names(&nodes);
+        self.backend.start(&names, wipe_disks).await?;
+
+        // The first calls may still use a connection to the killed process. A container in an isolated zone never responds.
+        let deadline = Instant::now() + ADMIN_TIMEOUT;
+        loop {
+            let applied = self.links.send_to_nodes(&self.admin).await;
+            if names.iter().all(|name| applied.contains(name)) || Instant::now() >= deadline {
+                return Ok(());
+            }
+            sleep(POLL_INTERVAL).await;
+        }
     }
 
     async fn pause(&mut self, fault: usize, target: &FaultTarget) -> Result<(), String> {
-        let nodes = self.resolve_target(target).await;
+        let nodes = self.resolve_target(target).await?;
         let mut alive = nodes.clone();
         alive.retain(|node| !self.down.contains(node) && self.paused.insert(*node));
         self.affected.insert(fault, nodes);
@@ -164,20 +212,5 @@ impl<S: ClusterBackend> LiveCluster<S> {
         let mut nodes = self.affected.get(&fault).cloned().unwrap_or_default();
         nodes.retain(|node| self.paused.remove(node));
         self.backend.pause(&self.node_names(&nodes), false)
-    }
-
-    /// Requests a change of the keyspace's replication policy. During a partition the change may
-    /// have to wait, and the fault schedule continues in the meantime.
-    async fn alter(&self, policy: admin::Policy) -> Result<(), String> {
-        let request = admin::KeyspaceAlterRequest {
-            name: KEYSPACE.to_owned(),
-            policy: Some(policy),
-            ..admin::KeyspaceAlterRequest::default()
-        };
-        let response = self.admin.any_node(|node| {
-            let request = request.clone();
-            async move { node.keyspace_alter(request).await }
-        });
-        Box::pin(response).await.map(drop).map_err(error_text)
     }
 }

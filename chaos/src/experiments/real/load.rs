@@ -202,11 +202,6 @@ impl RunningLoad {
             .fork(name, first, zone_clients.collect(), settings))
     }
 
-    /// Returns the time since the load started.
-    pub(super) fn now_ns(&self) -> u64 {
-        self.session.now_ns()
-    }
-
     /// Stops the clients, waits for their pending operations, and returns everything that they
     /// observed.
     pub(super) async fn finish(mut self) -> Result<ClientHistory, String> {

@@ -8,6 +8,7 @@
 //! experiment finishes the cleanup.
 //!
 //! * `fault_timeline`: the steps that start and end each fault, in time order;
+//! * `fault_injector`: decides when each step is due;
 //! * `live_cluster`: applies the steps to the nodes;
 //! * `backend`: the interface to the processes or containers;
 //! * `load`: the clients;
@@ -19,7 +20,9 @@
 
 mod backend;
 mod containers;
+mod fault_injector;
 mod fault_timeline;
+mod keyspace_changes;
 mod keyspace_setup;
 mod lag_samples;
 mod live_cluster;
@@ -34,13 +37,11 @@ mod zone_links;
 
 use std::time::Duration;
 
-use az::SaturatingAs;
 use meridian_client::{ReadLevel, WriteOptions};
 use meridian_cluster::shutdown_signals::ShutdownSignals;
 use meridian_core::catalog::Mode;
 
 use super::experiment::{Experiment, ExperimentKeyspace};
-use super::guarantee_coverage::FaultPeriod;
 use super::outcome::KeyspaceRun;
 use super::{time_series, unreplicated_writes};
 use crate::processes::acked_writes::WriteLedger;
@@ -48,10 +49,11 @@ use crate::processes::convergence_checks::{check_zone, wait_for_convergence};
 use backend::ClusterBackend;
 pub(super) use containers::adapt_to_containers;
 pub(super) use containers::undo::restore_containers;
-use fault_timeline::TimelineStep;
+use fault_injector::{InjectedFaults, inject_faults};
 use keyspace_setup::{KEYSPACE, wait_until_serving};
+use lag_samples::LagSamples;
 use live_cluster::LiveCluster;
-use load::{RunningLoad, zones_by_store};
+use load::{ClientHistory, RunningLoad, zones_by_store};
 pub(super) use orphaned_nodes::kill_all;
 use verdicts::{FinalStateProblems, build_verdicts};
 
@@ -63,7 +65,6 @@ const VERIFY_TIMEOUT: Duration = Duration::from_secs(30);
 /// end.
 const READY_TIMEOUT: Duration = Duration::from_mins(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
 fn error_text(error: impl ToString) -> String {
     error.to_string()
@@ -100,112 +101,79 @@ impl RealTrial<'_> {
     async fn run_on(
         &self,
         mut cluster: LiveCluster<impl ClusterBackend>,
-        steps: Vec<(u64, TimelineStep)>,
     ) -> Result<KeyspaceRun, String> {
         let clients = cluster.clients(OPERATION_TIMEOUT).await?;
+        let zone_names = cluster.backend.zones();
         Box::pin(keyspace_setup::create(
             self.keyspace,
-            cluster.backend.zones(),
+            zone_names.clone(),
             &clients,
         ))
         .await?;
+        cluster.shards = self.keyspace.shards.unwrap_or(keyspace_setup::SHARDS);
+
         let load = RunningLoad::start(self.experiment, self.keyspace, self.seed, &clients)?;
-        let begin_ns = load.now_ns();
-        let lags = tokio::spawn(lag_samples::collect(
-            clients.clone(),
-            KEYSPACE,
+        let lags = tokio::spawn(LagSamples::collect(
+            clients,
             self.keyspace.policy.mode,
             self.experiment.length_ms,
+            load.session.clone(),
         ));
-        let mut period = FaultPeriod::new(self.experiment, begin_ns);
-        let injected = Box::pin(self.inject_faults(&mut cluster, steps, &load, &mut period)).await;
+        let injected = inject_faults(self.experiment, &mut cluster, &load.session).await;
         let exited = cluster.backend.exited_nodes()?;
         let history = load.finish().await?;
         cluster.heal().await?;
+
         let mut state = self.verify_final_state(&cluster, &history.ledger).await?;
-        state.failures.extend(injected.err());
+        state.failures.extend(injected.error.clone());
         state.failures.extend(history.read_errors.iter().cloned());
         state.failures.extend(
             exited
                 .iter()
                 .map(|name| format!("node {name} exited unexpectedly")),
         );
-        let topology = &self.experiment.topology;
-        let length_ms = self.experiment.length_ms;
-        let mut zones =
-            time_series::by_zone(&topology.zones, &history.operations, begin_ns, length_ms);
+
+        let mut run = self.report(&injected, &history, &state);
         let lags = lags.await.map_err(error_text)?;
-        for (name, series) in cluster.backend.zones().iter().zip(&mut zones) {
-            let zone_lags = lags.iter().map(|lags| lags.get(name).copied());
-            series.lag_ms = zone_lags.take(series.lag_ms.len()).collect();
+        for (name, series) in zone_names.iter().zip(&mut run.zones) {
+            for (step, lag_ms) in (0..).zip(&mut series.lag_ms) {
+                *lag_ms = lags.lag_ms(name, step * run.step_ms);
+            }
         }
+        Ok(run)
+    }
+
+    fn report(
+        &self,
+        injected: &InjectedFaults,
+        history: &ClientHistory,
+        state: &FinalStateProblems,
+    ) -> KeyspaceRun {
+        let (experiment, begin_ns) = (&injected.experiment, injected.begin_ns);
+        let zones = time_series::by_zone(
+            &experiment.topology.zones,
+            &history.operations,
+            begin_ns,
+            experiment.length_ms,
+        );
+
         // Conflicts are counted only in `async` mode. In the other modes all zones write to one
         // store, so a conflict comes from a stale context and not from a partition between zones.
         let can_diverge =
             self.keyspace.policy.mode == Mode::Async && self.experiment.load.clients > 0;
         let in_conflict = u64::try_from(history.in_conflict.len()).ok();
-        Ok(KeyspaceRun {
+        KeyspaceRun {
             one_zone_only_ms: Some(unreplicated_writes::longest_period_ms(
-                self.experiment,
+                experiment,
                 self.keyspace,
                 &history.operations,
                 begin_ns,
             )),
             keys_in_conflict: in_conflict.filter(|_| can_diverge),
             zones,
-            verdicts: build_verdicts(self, &history, &state, begin_ns, period),
-            ..super::new_run(self.experiment, self.keyspace)
-        })
-    }
-
-    /// Applies each of `steps` at its scheduled time, and returns when the experiment's duration
-    /// has elapsed.
-    ///
-    /// Moves the start of `period` to the moment at which the first fault has taken effect, so that
-    /// earlier operations do not count as evidence.
-    async fn inject_faults(
-        &self,
-        cluster: &mut LiveCluster<impl ClusterBackend>,
-        steps: Vec<(u64, TimelineStep)>,
-        load: &RunningLoad,
-        period: &mut FaultPeriod,
-    ) -> Result<(), String> {
-        let mut is_first_step = true;
-        let start = tokio::time::Instant::now();
-        let end = start + Duration::from_millis(self.experiment.length_ms);
-        let mut steps = steps.into_iter().peekable();
-        loop {
-            let now_ms = start.elapsed().as_millis().saturating_as::<u64>();
-            if let Some((_, step)) = steps.next_if(|(at, _)| *at <= now_ms) {
-                Box::pin(cluster.apply_step(step)).await?;
-                if std::mem::take(&mut is_first_step) {
-                    period.from_ns = load.now_ns();
-                }
-                continue;
-            }
-            if tokio::time::Instant::now() >= end {
-                return Ok(());
-            }
-            let next = steps
-                .peek()
-                .map_or(end, |(at, _)| start + Duration::from_millis(*at));
-            let tick = tokio::time::Instant::now() + PROGRESS_INTERVAL;
-            tokio::time::sleep_until(next.min(tick).min(end)).await;
-            self.print_progress(now_ms, load);
+            verdicts: build_verdicts(self, history, state, begin_ns, injected.period),
+            ..super::new_run(experiment, self.keyspace)
         }
-    }
-
-    fn print_progress(&self, now_ms: u64, load: &RunningLoad) {
-        let (completed, failed) = load.session.completed_and_failed();
-        let faults = self.experiment.faults.iter();
-        let active =
-            faults.filter(|fault| (fault.at_ms..fault.at_ms + fault.for_ms).contains(&now_ms));
-        let active = active.map(|fault| fault.describe(&self.experiment.topology));
-        eprintln!(
-            "{:3} s  {completed} operations, {failed} failed  {}",
-            now_ms / 1_000,
-            active.collect::<Vec<_>>().join("; ")
-        );
     }
 
     /// Verifies the cluster after the faults have ended: every zone serves requests, all zones

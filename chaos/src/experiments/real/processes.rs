@@ -13,8 +13,8 @@ use super::fault_timeline::schedule_steps;
 use super::live_cluster::LiveCluster;
 use super::power_loss::PowerLossDisks;
 use super::{RealTrial, error_text, orphaned_nodes, until_interrupted};
-use crate::experiments::experiment::ClusterTopology;
 use crate::experiments::outcome::KeyspaceRun;
+use crate::experiments::topology::ClusterTopology;
 
 impl RealTrial<'_> {
     /// Runs the experiment for this keyspace on local node processes, which stop when the run ends.
@@ -24,7 +24,8 @@ impl RealTrial<'_> {
         program: Option<PathBuf>,
     ) -> Result<KeyspaceRun, String> {
         orphaned_nodes::kill_all()?;
-        let steps = schedule_steps(&self.experiment.faults)?;
+        // Rejects the faults of the simulator before any node starts.
+        schedule_steps(&self.experiment.faults)?;
         let dir = orphaned_nodes::create_owned_dir()?;
         until_interrupted(async {
             self.print_status("starting the nodes");
@@ -38,9 +39,9 @@ impl RealTrial<'_> {
             // After an error, the nodes are dropped before the disks.
             let mut nodes = cluster;
             nodes.start_all().await?;
-            let mut cluster = LiveCluster::new(self.experiment, nodes).await?;
+            let mut cluster = LiveCluster::new(self.experiment, nodes, self.seed).await?;
             cluster.disks = disks;
-            self.run_on(cluster, steps).await
+            self.run_on(cluster).await
         })
     }
 }

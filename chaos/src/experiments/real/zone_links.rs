@@ -87,10 +87,20 @@ impl ZoneLinks {
         }
     }
 
-    /// Sends the state of all links to every node that responds.
-    pub(super) async fn send_to_nodes(&self, admin: &Admin) {
-        // Errors are ignored: a node that is down or paused receives the state later.
-        drop(admin.each_node(|node| self.send_to_node(node)).await);
+    /// Sends the state of all links to every node, and returns the names of those that have applied it. A node that is down or paused
+    /// receives the state later.
+    pub(super) async fn send_to_nodes(&self, admin: &Admin) -> Vec<String> {
+        let results = admin.each_node(|node| self.send_to_node(node)).await;
+        let applied = results.into_iter().filter(|(_, result)| result.is_ok());
+        applied.map(|(node, _)| node.node).collect()
+    }
+
+    /// Returns the links between `zone` and all others, in both directions.
+    pub(super) fn of_zone(&self, zone: usize) -> Vec<(usize, usize)> {
+        let links = self.by_zone_pair.keys().copied();
+        links
+            .filter(|(from, to)| *from == zone || *to == zone)
+            .collect()
     }
 
     async fn send_to_node(&self, node: NodeAdmin) -> Result<(), Error> {

@@ -11,8 +11,9 @@ use meridian_sim::node::zone_id;
 use meridian_sim::rng::{MS, SEC};
 
 use super::BOOTSTRAP_NS;
-use crate::experiments::experiment::{ClusterTopology, Fault, FaultTarget, FaultType};
+use crate::experiments::fault::{Fault, FaultTarget, FaultType};
 use crate::experiments::file::RESTART_EVERY_MS;
+use crate::experiments::topology::ClusterTopology;
 
 /// The downtime of each node in a rolling restart.
 const RESTART_DOWNTIME_NS: u64 = SEC;
@@ -83,6 +84,8 @@ pub(super) fn script_fault(fault: &Fault, topology: &ClusterTopology) -> Vec<(u6
             at,
             ScriptedFault::Request(AlterAction::Change(mode_change(*mode))),
         )],
+        // See `Fault::local_setting`.
+        FaultType::Isolate(_) | FaultType::Split(_) => Vec::new(),
         FaultType::Promote(zone) => {
             let zone = zone_id(*zone);
             vec![(
@@ -109,6 +112,8 @@ fn script_on_target(
 ) -> Vec<(u64, ScriptedFault)> {
     match target {
         FaultTarget::Leader => vec![(at, ScriptedFault::OnLeader(act, for_ns))],
+        // See `Fault::local_setting`.
+        FaultTarget::AnyLeader | FaultTarget::AnyNode => Vec::new(),
         FaultTarget::Nodes(nodes) => {
             let acts = nodes.iter().map(|node| act(*node, for_ns));
             acts.map(|act| (at, ScriptedFault::Fault(act))).collect()

@@ -22,11 +22,10 @@ use meridian_sim::scenario::{
 };
 use meridian_sim::trace::TraceWriter;
 
-use super::experiment::{
-    ClusterTopology, Experiment, ExperimentKeyspace, ExperimentLoad, ReadConsistency,
-};
+use super::experiment::{Experiment, ExperimentKeyspace, ExperimentLoad, ReadConsistency};
 use super::outcome::KeyspaceRun;
 use super::time_series::OPERATION_TIMEOUT_NS;
+use super::topology::ClusterTopology;
 use super::{time_series, unreplicated_writes};
 use client_operations::{collect_operations, count_keys_in_conflict};
 use faults::script_fault;

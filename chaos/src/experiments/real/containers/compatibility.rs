@@ -3,7 +3,8 @@
 use az::SaturatingAs;
 
 use super::cluster::ContainerCluster;
-use crate::experiments::experiment::{Experiment, FaultType};
+use crate::experiments::experiment::Experiment;
+use crate::experiments::fault::FaultType;
 use crate::experiments::file::with_nodes;
 use crate::experiments::real::fault_timeline::TimelineStep;
 
@@ -68,6 +69,9 @@ pub(super) fn needs_fault_injection(steps: &[(u64, TimelineStep)], zones: usize)
         | TimelineStep::StartEmpty(_)
         | TimelineStep::Pause(..)
         | TimelineStep::Resume(_)
+        | TimelineStep::Isolate(..)
+        | TimelineStep::Reconnect(_)
+        | TimelineStep::Split(_)
         | TimelineStep::ChangeMode(_) => false,
     })
 }

@@ -25,7 +25,7 @@ use meridian_client::Client;
 use meridian_client::proto::admin::v1 as admin;
 
 use super::backend::ClusterBackend;
-use super::fault_timeline::{TimelineStep, schedule_steps};
+use super::fault_timeline::schedule_steps;
 use super::keyspace_setup::KEYSPACE;
 use super::live_cluster::LiveCluster;
 use super::{POLL_INTERVAL, READY_TIMEOUT, RealTrial, error_text, until_interrupted};
@@ -51,7 +51,7 @@ impl RealTrial<'_> {
             compatibility::needs_fault_injection(&steps, zones),
         ))?;
         undo_log.save(&cluster.dir)?;
-        let result = until_interrupted(self.run_on_cluster(cluster.clone(), undo_log, steps));
+        let result = until_interrupted(self.run_on_cluster(cluster.clone(), undo_log));
         if let Err(error) = undo::restore_containers() {
             self.print_status(&format!("{error}; run `kv-chaos heal` to retry"));
         }
@@ -62,7 +62,6 @@ impl RealTrial<'_> {
         &self,
         cluster: ContainerCluster,
         undo_log: UndoLog,
-        steps: Vec<(u64, TimelineStep)>,
     ) -> Result<KeyspaceRun, String> {
         self.print_status("running on the container cluster");
         if undo_log.faults.is_none() {
@@ -79,8 +78,8 @@ impl RealTrial<'_> {
             cluster,
             undo_log,
         };
-        self.run_on(LiveCluster::new(self.experiment, backend).await?, steps)
-            .await
+        let cluster = LiveCluster::new(self.experiment, backend, self.seed).await?;
+        self.run_on(cluster).await
     }
 }
 

@@ -87,7 +87,7 @@ impl<'a> Soak<'a> {
         // The default experiment has the delays between zones, which last for its length.
         let mut experiment = file::parse("soak", "about = \"\"").map_err(error_text)?;
         experiment.length_ms = millis(Duration::from_hours(23));
-        let cluster = LiveCluster::new(&experiment, nodes).await?;
+        let cluster = LiveCluster::new(&experiment, nodes, 0).await?;
         for (name, options, _) in KEYSPACES {
             kv.run(&format!("keyspace create {name} {options} --timeout 1m"))
                 .await?;

@@ -9,7 +9,7 @@ use tokio::time::sleep;
 
 use super::load_state::LoadState;
 use super::setup::{ASYNC, Kv, SNAPSHOT, SYNC, SoakArgs};
-use crate::experiments::experiment::FaultTarget;
+use crate::experiments::fault::FaultTarget;
 use crate::experiments::real::fault_timeline::TimelineStep;
 use crate::experiments::real::live_cluster::LiveCluster;
 
