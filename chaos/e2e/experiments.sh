@@ -10,7 +10,7 @@ set -euo pipefail
 bin=$1
 seeds=${SEEDS:-3}
 real=${REAL:-bank-cut leader-killed}
-names=$("$bin/kv-chaos" run | awk '{ print $1 }')
+names=$("$bin/kv-chaos" run | awk '!/--on local/ { print $1 }')
 # Wrong clocks, full disks and promotions are the simulator's.
 [[ $real != all ]] || real=$(grep -v -x -e clocks -e full-disk -e slow-disk -e home-lost <<<"$names")
 failed=()

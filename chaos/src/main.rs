@@ -60,43 +60,29 @@ enum Command {
         /// The file with the counts.
         file: PathBuf,
     },
-    /// Kill local node processes under load, and check that no acknowledged write is lost.
-    Local(meridian_chaos::processes::KillExperimentArgs),
     /// Run a workload against an existing cluster, record the history of operations, and check it for anomalies.
     Drive(meridian_chaos::workloads::DriveArgs),
-    /// Run bank transfers while local node processes are killed, and check that the total balance stays constant.
-    Bank(meridian_chaos::processes::BankArgs),
     /// Check a recorded history of operations for consistency anomalies.
     Check(CheckArgs),
     /// Run a fault experiment defined in a TOML file, and report which guarantees held.
     Run(experiments::RunArgs),
+    #[command(flatten)]
+    Alias(experiments::Alias),
     /// Run a mixed load on three zones for an hour, through faults, a split, mode changes, a scrub and a restore.
     Soak(experiments::SoakArgs),
     /// Compare the results of several experiments in one report.
     Compare(experiments::CompareArgs),
     /// Clean up after killed experiments: stop their nodes, and undo their faults on containers.
     Heal,
-    /// Test fencing tokens: several processes compete for a lease, and some are paused while they hold it.
-    Locks(meridian_chaos::processes::locks::LocksArgs),
     /// Internal: a worker process of `kv-chaos locks`.
     #[command(hide = true)]
-    Contend(meridian_chaos::processes::locks::ContendArgs),
+    Contend(experiments::workloads::locks::ContendArgs),
     /// Measure latency, availability and data loss in each replication mode when a zone is partitioned and then lost.
     Modes(meridian_chaos::processes::modes::ModesArgs),
     /// Measure the replication lag between zones at half of the maximum write rate.
     Lag(meridian_chaos::processes::lag::LagArgs),
-    /// Measure the staleness of a client cache during writes, a network partition and a node restart.
-    Cache(meridian_chaos::processes::cache::CacheArgs),
     /// Partition the zone that holds the leaders of a sync keyspace, and measure the failover time.
     Leader(meridian_chaos::processes::failover::FailoverArgs),
-    /// Kill a mirror during transfers, and check that it never serves a partial snapshot.
-    Mirrors(meridian_chaos::processes::mirrors::MirrorsArgs),
-    /// Send Redis commands while leaders are killed and partitioned, and check that each takes effect at most once.
-    Redis(meridian_chaos::processes::redis::RedisArgs),
-    /// Read several keys at once through the Redis port, in every mode and through alters, and check that each read sees a real state.
-    RedisReads(meridian_chaos::processes::redis_reads::RedisReadsArgs),
-    /// Check that a watch delivers every change exactly once and in order while leaders are killed.
-    Watch(meridian_chaos::processes::watch::WatchArgs),
 }
 
 #[derive(Debug, Args)]
@@ -280,22 +266,15 @@ fn main() -> ExitCode {
         Command::Sim(sim) => run_sim(&sim),
         Command::Marks { file } => check_marks(&file),
         Command::Swarm(swarm) => run_swarm(&swarm),
-        Command::Local(args) => return meridian_chaos::processes::main(&args),
         Command::Drive(args) => return meridian_chaos::workloads::main(&args),
-        Command::Bank(args) => return meridian_chaos::processes::bank_main(&args),
-        Command::Locks(args) => return meridian_chaos::processes::locks::main(&args),
-        Command::Contend(args) => return meridian_chaos::processes::locks::contend(&args),
+        Command::Contend(args) => return experiments::workloads::locks::contend(&args),
         Command::Modes(args) => return meridian_chaos::processes::modes::main(&args),
-        Command::Cache(args) => return meridian_chaos::processes::cache::main(&args),
         Command::Leader(args) => return meridian_chaos::processes::failover::main(&args),
-        Command::Redis(args) => return meridian_chaos::processes::redis::main(&args),
-        Command::RedisReads(args) => return meridian_chaos::processes::redis_reads::main(&args),
-        Command::Mirrors(args) => return meridian_chaos::processes::mirrors::main(&args),
         Command::Lag(args) => return meridian_chaos::processes::lag::main(&args),
-        Command::Watch(args) => return meridian_chaos::processes::watch::main(&args),
         Command::ZoneLoss { seeds } => Ok(compare_zone_losses(seeds)),
         Command::Check(check) => return check_file(&check.file, check.workload),
         Command::Run(args) => return experiments::run(&args),
+        Command::Alias(alias) => return experiments::run_alias(&alias),
         Command::Compare(args) => return experiments::compare(&args),
         Command::Heal => return experiments::heal(),
         Command::Soak(args) => return experiments::soak(&args),

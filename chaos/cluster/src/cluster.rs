@@ -4,13 +4,10 @@
 //! network faults.
 
 use std::collections::BTreeMap;
-use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use meridian_client::{Client, ClientBuilder, ReadOptions};
-use rand::Rng;
-use rand::rngs::SmallRng;
 
 use crate::node_process::{LaunchConfig, NodeProcess, log_tail};
 use crate::tls::TlsSetup;
@@ -99,13 +96,6 @@ impl Cluster {
             std::fs::create_dir_all(cluster.data_dir(&node.name))
                 .map_err(|error| error.to_string())?;
         }
-        Ok(cluster)
-    }
-
-    /// Creates the cluster, and starts it like [`Self::start_all`].
-    pub async fn launch(config: &ClusterConfig) -> Result<Self, String> {
-        let mut cluster = Self::create(config)?;
-        cluster.start_all().await?;
         Ok(cluster)
     }
 
@@ -266,26 +256,6 @@ impl Cluster {
         };
         let lines = log_tail(&self.log_path(&name));
         Err(format!("node {name} exited unexpectedly\n{lines}"))
-    }
-
-    /// Kills a random node, calls `on_killed`, and starts the node again after a random time in
-    /// `down_ms`. Fails if any node has exited by itself, or if this one does not become ready.
-    pub async fn kill_and_restart(
-        &mut self,
-        rng: &mut SmallRng,
-        down_ms: RangeInclusive<u64>,
-        on_killed: impl FnOnce(&TopologyNode, &mut SmallRng) -> Result<(), String>,
-    ) -> Result<TopologyNode, String> {
-        self.check_running()?;
-        let mut nodes = self.topology.nodes();
-        let node = nodes.swap_remove(rng.random_range(0..nodes.len()));
-
-        self.kill(&node.name)?;
-        on_killed(&node, rng)?;
-
-        tokio::time::sleep(Duration::from_millis(rng.random_range(down_ms))).await;
-        self.start(&node).await?;
-        Ok(node)
     }
 
     /// Returns the process ids of the nodes, ordered by node name.

@@ -22,8 +22,10 @@ use meridian_sim::injected_bugs::InjectedBug;
 use meridian_sim::run::build_commit;
 use meridian_sim::trace::TraceWriter;
 
+use super::aliases::Alias;
 use super::experiment::Experiment;
 use super::outcome::{ExperimentOutcome, FORMAT, GuaranteeStatus, KeyspaceRun, ZoneSeries};
+use super::real::{NodeOptions, RealTrial};
 use super::simulated::SimulatedTrial;
 use super::text_report::{check_writable, report_outcome};
 use super::{builtin, file};
@@ -148,6 +150,29 @@ pub fn run(args: &RunArgs) -> ExitCode {
     result.unwrap_or_else(report_error)
 }
 
+/// Implements a command that stands for a built-in experiment on local processes.
+pub fn run_alias(alias: &Alias) -> ExitCode {
+    let (name, common) = (alias.name(), alias.common());
+    let run = || {
+        let experiment = file::parse(name, &alias.definition()?)
+            .map_err(|invalid| format!("{name}: {}", invalid.message))?;
+        check_writable(common.report.as_deref())?;
+
+        let nodes = alias.node_options();
+        let runs = run_keyspaces(&experiment, common.seed, |trial| {
+            trial.run_on_processes(&nodes)
+        })?;
+        let arguments: Vec<_> = std::env::args_os()
+            .skip(1)
+            .map(|word| word.display().to_string())
+            .collect();
+        let repeat = format!("kv-chaos {}", arguments.join(" "));
+        let outcome = build_outcome(&experiment, RunTarget::Local, common.seed, repeat, runs);
+        report_outcome(&outcome, common.report.as_deref(), common.json)
+    };
+    run().unwrap_or_else(report_error)
+}
+
 /// Implements `kv-chaos compare`: combines the saved results of several experiments into one
 /// report.
 pub fn compare(args: &CompareArgs) -> ExitCode {
@@ -182,6 +207,13 @@ fn list_builtin() -> ExitCode {
             .map_or_else(|error| error.to_string(), |experiment| experiment.about);
         println!("{name:24} {about}");
     }
+    for alias in Alias::defaults() {
+        let parsed = alias
+            .definition()
+            .and_then(|text| file::parse("", &text).map_err(|error| error.to_string()));
+        let about = parsed.map_or_else(|error| error, |experiment| experiment.about);
+        println!("{:24} {about} (--on local)", alias.name());
+    }
     ExitCode::SUCCESS
 }
 
@@ -191,9 +223,18 @@ fn load_experiment(name: &str) -> Result<Experiment, String> {
     let path = Path::new(name);
     let text = match std::fs::read_to_string(path) {
         Ok(text) => text,
-        Err(error) => builtin::find_definition(name).map(str::to_owned).ok_or_else(|| {
-            format!("cannot read {name}: {error}; it is not a built-in experiment either (list them with `kv-chaos run`)")
-        })?,
+        Err(error) => match (
+            builtin::find_definition(name),
+            Alias::defaults().find(|alias| alias.name() == name),
+        ) {
+            (Some(text), _) => text.to_owned(),
+            (None, Some(alias)) => alias.definition()?,
+            (None, None) => {
+                return Err(format!(
+                    "cannot read {name}: {error}; it is not a built-in experiment either (list them with `kv-chaos run`)"
+                ));
+            }
+        },
     };
     let stem = path.file_stem().unwrap_or_default().to_string_lossy();
     file::parse(&stem, &text).map_err(|invalid| format!("{name}: {invalid}"))
@@ -257,50 +298,79 @@ fn run_seed(
     seed: u64,
 ) -> Result<ExperimentOutcome, String> {
     let injected_bugs = args.plant.map(InjectedBug::switches).unwrap_or_default();
-    let keyspaces = experiment.keyspaces.iter();
-    let runs = keyspaces.map(|keyspace| match args.on {
+    let runs = match args.on {
         RunTarget::Sim => {
-            let trial = SimulatedTrial {
+            let trials = experiment.keyspaces.iter().map(|keyspace| SimulatedTrial {
                 experiment,
                 keyspace,
                 seed,
                 injected_bugs,
-            };
-            Ok(trial.run(TraceWriter::default()))
+            });
+            trials
+                .map(|trial| trial.run(TraceWriter::default()))
+                .collect()
         }
-        RunTarget::Local | RunTarget::Docker => {
-            let trial = super::real::RealTrial {
+        RunTarget::Docker => run_keyspaces(experiment, seed, |trial| trial.run_on_containers())?,
+        RunTarget::Local => {
+            let nodes = NodeOptions {
+                program: args.node_bin.clone(),
+                ..NodeOptions::default()
+            };
+            run_keyspaces(experiment, seed, |trial| trial.run_on_processes(&nodes))?
+        }
+    };
+
+    let plant = args.plant.map(|plant| format!(" --plant {}", plant.name()));
+    let (name, on) = (
+        args.experiment.as_deref().unwrap_or_default(),
+        args.on.name(),
+    );
+    let repeat = format!(
+        "kv-chaos run {name} --on {on} --seed {seed}{}",
+        plant.unwrap_or_default()
+    );
+    Ok(build_outcome(experiment, args.on, seed, repeat, runs))
+}
+
+/// Runs the experiment on real nodes, once for each keyspace.
+fn run_keyspaces(
+    experiment: &Experiment,
+    seed: u64,
+    run: impl Fn(RealTrial<'_>) -> Result<KeyspaceRun, String>,
+) -> Result<Vec<KeyspaceRun>, String> {
+    let keyspaces = experiment.keyspaces.iter();
+    keyspaces
+        .map(|keyspace| {
+            run(RealTrial {
                 experiment,
                 keyspace,
                 seed,
-            };
-            if args.on == RunTarget::Docker {
-                return trial.run_on_containers();
-            }
-            trial.run_on_processes(args.node_bin.clone())
-        }
-    });
-    let runs = runs.collect::<Result<Vec<_>, String>>()?;
-    let plant = args.plant.map(|plant| format!(" --plant {}", plant.name()));
-    let name = args.experiment.as_deref().unwrap_or_default();
-    let on = args.on.name();
+            })
+        })
+        .collect()
+}
+
+fn build_outcome(
+    experiment: &Experiment,
+    on: RunTarget,
+    seed: u64,
+    repeat: String,
+    runs: Vec<KeyspaceRun>,
+) -> ExperimentOutcome {
     let outcome = ExperimentOutcome {
         format: FORMAT,
         name: experiment.name.clone(),
         about: experiment.about.clone(),
-        on: on.to_owned(),
+        on: on.name().to_owned(),
         seed,
         version: env!("CARGO_PKG_VERSION").to_owned(),
         commit: build_commit(),
-        repeat: format!(
-            "kv-chaos run {name} --on {on} --seed {seed}{}",
-            plant.unwrap_or_default()
-        ),
+        repeat,
         experiment: experiment.text.clone(),
         verdict: GuaranteeStatus::NotTried,
         runs,
     };
-    Ok(outcome.with_verdict_and_summaries())
+    outcome.with_verdict_and_summaries()
 }
 
 fn read_outcome(path: &Path) -> Result<ExperimentOutcome, String> {

@@ -8,6 +8,8 @@ use meridian_core::catalog::Policy;
 use super::fault::Fault;
 use super::guarantee::Guarantee;
 use super::topology::ClusterTopology;
+use super::workloads::NamedWorkload;
+use super::workloads::workload::Profile;
 
 /// A parsed experiment file, with defaults filled in for every omitted setting.
 #[derive(Clone, Debug)]
@@ -24,8 +26,12 @@ pub struct Experiment {
     pub length_ms: u64,
     /// Whether a killed process loses the data that it has not fsynced.
     pub has_power_loss: bool,
-    /// The client workload.
+    /// The ordinary clients. There are none beside a `workload`.
     pub load: ExperimentLoad,
+    /// The named workload, with what it checks and needs.
+    pub workload: Option<(NamedWorkload, Profile)>,
+    /// The number of acknowledged writes before which the run does not end.
+    pub writes_min: u64,
     /// The keyspaces to test. Each gets a separate run with the same faults.
     pub keyspaces: Vec<ExperimentKeyspace>,
     /// The faults to inject, in file order.
@@ -49,9 +55,18 @@ impl Experiment {
 
     /// Returns a setting of the file that only local processes support, if it has one.
     pub fn local_setting(&self) -> Option<&'static str> {
-        let has_shards = self.keyspaces.iter().any(|one| one.shards.is_some());
-        let of_faults = self.faults.iter().find_map(Fault::local_setting);
-        of_faults.or_else(|| has_shards.then_some("shards"))
+        let settings = [
+            (self.workload.is_some(), "a workload"),
+            (self.writes_min > 0, "min-writes"),
+            (
+                self.keyspaces.iter().any(|one| one.shards.is_some()),
+                "shards",
+            ),
+        ];
+        let used = settings
+            .into_iter()
+            .find_map(|(is_used, name)| is_used.then_some(name));
+        used.or_else(|| self.faults.iter().find_map(Fault::local_setting))
     }
 }
 
@@ -91,6 +106,8 @@ impl ExperimentLoad {
             Guarantee::Sessions
             | Guarantee::Staleness
             | Guarantee::AtMostOnce
+            | Guarantee::Watches
+            | Guarantee::Fencing
             | Guarantee::NoResurrection => false,
         }
     }

@@ -20,6 +20,10 @@ pub struct Fault {
 pub enum Wait {
     /// This many milliseconds.
     Time(u64),
+    /// Until this many further writes are acknowledged.
+    Writes(u64),
+    /// Until the first mirror has served a new snapshot and is receiving another one.
+    Transfer,
 }
 
 /// The type of a fault, with its targets. A link is a directed pair of zones, `(from, to)`.

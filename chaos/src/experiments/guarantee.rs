@@ -30,6 +30,10 @@ pub enum Guarantee {
     NoResurrection,
     /// Acknowledged writes survive a change of the keyspace's replication mode or home zone.
     SurvivesModeChange,
+    /// A watch delivers every change once and in order.
+    Watches,
+    /// Fencing tokens are unique and increase.
+    Fencing,
     /// All replicas converge after the faults end.
     Convergence,
     /// The cluster resumes normal operation after the faults end.
@@ -38,7 +42,7 @@ pub enum Guarantee {
 
 impl Guarantee {
     /// All guarantees, in the order in which reports list them.
-    pub const ALL: [Self; 13] = [
+    pub const ALL: [Self; 15] = [
         Self::Durable,
         Self::Siblings,
         Self::Linearizable,
@@ -50,6 +54,8 @@ impl Guarantee {
         Self::Receipts,
         Self::NoResurrection,
         Self::SurvivesModeChange,
+        Self::Watches,
+        Self::Fencing,
         Self::Convergence,
         Self::Recovers,
     ];
@@ -68,6 +74,8 @@ impl Guarantee {
             Self::Receipts => "receipts",
             Self::NoResurrection => "deleted",
             Self::SurvivesModeChange => "moves",
+            Self::Watches => "watches",
+            Self::Fencing => "fencing",
             Self::Convergence => "equal",
             Self::Recovers => "recovers",
         }
@@ -108,6 +116,10 @@ impl Guarantee {
             (Self::SurvivesModeChange, _) => {
                 "Acknowledged writes survive a change of the keyspace's mode or home zone."
             }
+            (Self::Watches, _) => "A watch delivers every change exactly once and in order.",
+            (Self::Fencing, _) => {
+                "A lease has one holder at a time, and its fencing tokens increase."
+            }
             (Self::Convergence, _) => {
                 "After the faults end, all replicas converge to the same data."
             }
@@ -133,6 +145,8 @@ impl Guarantee {
             Self::SurvivesModeChange => {
                 "writes were missing after the keyspace's replication mode or home zone changed"
             }
+            Self::Watches => "a watch skipped, repeated or reordered a change",
+            Self::Fencing => "a lease had two holders, or its fencing token did not increase",
             Self::Convergence => "replicas did not converge after the faults ended",
             Self::Recovers => "the cluster did not recover after the faults ended",
         }
@@ -145,10 +159,11 @@ impl Guarantee {
             .find(|guarantee| guarantee.name() == name)
     }
 
-    /// Returns the guarantees that a keyspace in `mode` provides.
+    /// Returns the guarantees of a keyspace in `mode` that the `[load]` of an experiment can test.
     pub fn for_mode(mode: Mode) -> Vec<Self> {
         let all = Self::ALL.into_iter();
         all.filter(|guarantee| match guarantee {
+            Self::Watches | Self::Fencing => false,
             Self::Mirrors => mode == Mode::Snapshot,
             Self::Receipts => mode == Mode::Sync,
             Self::Sessions | Self::Staleness => mode != Mode::Snapshot,

@@ -86,6 +86,14 @@ impl GuaranteeAssessment {
         }
     }
 
+    pub(super) const fn held(reason: String) -> Self {
+        Self {
+            status: GuaranteeStatus::Held,
+            reason,
+            counterexample: Vec::new(),
+        }
+    }
+
     pub(super) const fn not_tried(reason: String) -> Self {
         Self {
             status: GuaranteeStatus::NotTried,

@@ -1,18 +1,17 @@
 //! Fault-injection experiments. An experiment is defined in a file, runs on the simulator or on
 //! real nodes, and produces verdicts and a report.
 //!
-//! This module has no checkers of its own. The `checkers` and `serializability` modules check the
-//! histories against the guarantees.
-//!
 //! * `experiment`, `topology` and `fault`: the definition of an experiment;
 //! * `file`: the TOML format;
 //! * `guarantee`: the guarantees that an experiment can check;
 //! * `guarantee_coverage`: the evidence needed to report that a guarantee held;
 //! * `simulated` and `real`: the two ways to run an experiment;
+//! * `workloads`: the workloads that a file can name, with their checkers;
 //! * `outcome`: the results;
 //! * `outages` and `summary`: the outages and the summary line in the report;
-//! * `command`: the `kv-chaos` subcommands.
+//! * `command` and `aliases`: the `kv-chaos` subcommands.
 
+mod aliases;
 mod builtin;
 mod command;
 mod counterexample;
@@ -32,9 +31,11 @@ mod text_report;
 mod time_series;
 pub mod topology;
 mod unreplicated_writes;
+pub mod workloads;
 
-pub use command::heal;
+pub use aliases::Alias;
 pub use command::{CompareArgs, RunArgs, compare, run};
+pub use command::{heal, run_alias};
 pub use real::soak::{SoakArgs, soak};
 
 use experiment::{Experiment, ExperimentKeyspace};

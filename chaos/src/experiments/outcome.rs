@@ -51,6 +51,9 @@ pub struct KeyspaceRun {
     pub settings: String,
     /// A human-readable description of the client workload.
     pub load: String,
+    /// What the clients of a named workload did.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub workload: Option<String>,
     /// The duration of the load and the fault schedule.
     pub length_ms: u64,
     /// The duration that one entry of a time series covers.

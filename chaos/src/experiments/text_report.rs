@@ -104,6 +104,7 @@ fn warn_unexercised(run: &KeyspaceRun) {
 
 fn format_run(run: &KeyspaceRun) -> Vec<String> {
     let mut lines = vec![String::new(), format!("{} ({})", run.label, run.settings)];
+    lines.extend(run.workload.iter().map(|summary| format!("  {summary}")));
     lines.extend(run.verdicts.iter().flat_map(format_verdict));
     for zone in &run.zones {
         let outages = zone.outages.iter().filter_map(format_outages);

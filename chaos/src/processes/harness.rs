@@ -23,8 +23,6 @@ pub(super) const PRINTED_VIOLATIONS_MAX: usize = 20;
 pub(super) enum ClientThreads {
     /// Only the calling thread, which keeps the clients' CPU cost low and steady.
     Current,
-    /// This number of worker threads.
-    Workers(usize),
     /// One worker thread per CPU.
     PerCpu,
 }
@@ -40,11 +38,8 @@ impl Harness {
     pub(super) fn new(name: &str, threads: ClientThreads) -> Result<Self, String> {
         let mut builder = match threads {
             ClientThreads::Current => Builder::new_current_thread(),
-            ClientThreads::Workers(_) | ClientThreads::PerCpu => Builder::new_multi_thread(),
+            ClientThreads::PerCpu => Builder::new_multi_thread(),
         };
-        if let ClientThreads::Workers(count) = threads {
-            builder.worker_threads(count);
-        }
 
         let runtime = builder
             .enable_all()
@@ -87,21 +82,4 @@ pub(super) fn run_in_temp_dir<R>(
 pub(super) fn report_error(message: &str) -> ExitCode {
     println!("error: {message}");
     ExitCode::from(2)
-}
-
-/// Prints the first violations, or `guarantee` if there are none, and returns the exit code.
-pub(super) fn report_violations(
-    violations: &[impl std::fmt::Display],
-    guarantee: &str,
-) -> ExitCode {
-    if violations.is_empty() {
-        println!("{guarantee}");
-        return ExitCode::SUCCESS;
-    }
-
-    println!("VIOLATION: {} checks failed", violations.len());
-    for violation in violations.iter().take(PRINTED_VIOLATIONS_MAX) {
-        println!("  {violation}");
-    }
-    ExitCode::FAILURE
 }

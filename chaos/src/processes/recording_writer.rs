@@ -1,4 +1,4 @@
-//! The writers of `kv-chaos local`, which record the outcome of each write while nodes are killed.
+//! Writers that record the outcome of each write while faults occur.
 //! Each writer uses one zone. It repeatedly overwrites its own keys, and occasionally writes a
 //! contended key that all writers share.
 //!
@@ -7,11 +7,9 @@
 //! contended key it always reads first, and replaces all values that it read.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use meridian_client::{Client, Context, Effect, ReadOptions, Versions, WriteOptions};
+use meridian_client::{Context, Effect, ReadOptions, Versions, WriteOptions};
 
 use super::acked_writes::{ObservedSibling, WriteAttempt, WriteOutcome};
 use crate::workloads::WorkloadSession;
@@ -35,46 +33,28 @@ struct KeyCausalContext {
 /// A client that writes unique values with causal contexts, and records the outcome of each write.
 pub(crate) struct RecordingWriter {
     name: String,
-    client: Client,
-    stop: Arc<AtomicBool>,
     contexts: BTreeMap<String, KeyCausalContext>,
     attempts: Vec<WriteAttempt>,
     sequence: u64,
-    /// The state shared with a workload's other clients, in which the writer records the latency
-    /// and result of each operation. `None` if the writer is not part of such a workload.
-    session: Option<WorkloadSession>,
+    /// Provides the client and the rate limit, and records the latency and result of each operation.
+    session: WorkloadSession,
 }
 
 impl RecordingWriter {
     /// Creates a writer whose values start with `name`.
-    pub(super) fn new(name: String, client: Client, stop: Arc<AtomicBool>) -> Self {
+    pub(crate) const fn new(name: String, session: WorkloadSession) -> Self {
         Self {
             name,
-            client,
-            stop,
             contexts: BTreeMap::new(),
             attempts: Vec::new(),
             sequence: 0,
-            session: None,
+            session,
         }
     }
 
-    /// Creates a writer that runs as part of a workload's `session`: it uses the session's client,
-    /// follows its rate limit, and records the latency and result of each operation in it.
-    pub(crate) fn from_session(
-        name: String,
-        session: WorkloadSession,
-        stop: Arc<AtomicBool>,
-    ) -> Self {
-        Self {
-            session: Some(session.clone()),
-            ..Self::new(name, session.client, stop)
-        }
-    }
-
-    /// Writes until the stop flag is set, and returns all attempted writes.
+    /// Writes until the session stops, and returns all attempted writes.
     pub(crate) async fn run(mut self) -> Vec<WriteAttempt> {
-        while !self.stop.load(Ordering::Relaxed) {
+        while !self.session.is_stopped() {
             self.sequence += 1;
             let number = self.sequence;
             let key = if number.is_multiple_of(CONTENDED_EVERY) {
@@ -82,13 +62,11 @@ impl RecordingWriter {
             } else {
                 format!("own-{}-{}", self.name, number % OWN_KEYS)
             };
-            let start_ns = self.session.as_ref().map(WorkloadSession::now_ns);
+            let start_ns = self.session.now_ns();
             if !self.write(key, number).await {
                 tokio::time::sleep(FAILURE_PAUSE).await;
             }
-            if let Some((session, start_ns)) = self.session.as_ref().zip(start_ns) {
-                session.pace(start_ns).await;
-            }
+            self.session.pace(start_ns).await;
         }
         self.attempts
     }
@@ -100,14 +78,14 @@ impl RecordingWriter {
         if let Some(known) = self.contexts.remove(key) {
             return Some(known);
         }
-        let call_ns = self.session.as_ref().map(WorkloadSession::now_ns);
+        let call_ns = self.session.now_ns();
         let read = self
+            .session
             .client
             .get(key.to_owned(), &ReadOptions::default())
             .await;
-        if let Some((session, call_ns)) = self.session.as_ref().zip(call_ns) {
-            session.record_sample(false, call_ns, read.as_ref().map(Versions::in_conflict));
-        }
+        self.session
+            .record_sample(false, call_ns, read.as_ref().map(Versions::in_conflict));
         let versions = read.ok()?;
         let values = observed_siblings(&versions)
             .into_iter()
@@ -126,8 +104,9 @@ impl RecordingWriter {
             return false;
         };
         let value = format!("{}:{number}", self.name);
-        let call_ns = self.session.as_ref().map(WorkloadSession::now_ns);
+        let call_ns = self.session.now_ns();
         let written = self
+            .session
             .client
             .put(
                 key.clone(),
@@ -135,14 +114,9 @@ impl RecordingWriter {
                 &WriteOptions::replacing(context),
             )
             .await;
-        let times_ns = self
-            .session
-            .as_ref()
-            .zip(call_ns)
-            .map(|(session, call_ns)| {
-                session.record_sample(true, call_ns, written.as_ref().map(|_written| false));
-                (call_ns, session.now_ns())
-            });
+        self.session
+            .record_sample(true, call_ns, written.as_ref().map(|_written| false));
+        let times_ns = Some((call_ns, self.session.now_ns()));
         let outcome = match written {
             Ok(written) => {
                 if key.starts_with("own-") {

@@ -68,15 +68,6 @@ pub(super) struct ThreeZoneOptions<'a> {
 impl ThreeZoneCluster {
     /// Starts the nodes, waits until each zone serves requests, and applies the network delays.
     pub(super) async fn start(options: ThreeZoneOptions<'_>) -> Result<Self, String> {
-        Self::start_configured(options, Ok).await
-    }
-
-    /// Starts the cluster like [`ThreeZoneCluster::start`], but calls `configure` on it before the
-    /// nodes start.
-    pub(super) async fn start_configured(
-        options: ThreeZoneOptions<'_>,
-        configure: impl FnOnce(Cluster) -> Result<Cluster, String>,
-    ) -> Result<Self, String> {
         let shape = ClusterShape {
             zones: 3,
             nodes_per_zone: 1,
@@ -87,7 +78,7 @@ impl ThreeZoneCluster {
             options.dir,
             options.core_threads,
         ))?;
-        let mut cluster = configure(cluster.allow_faults())?;
+        let mut cluster = cluster.allow_faults();
         cluster.start_all().await?;
         let names = cluster.topology.zones();
         let mut timed_clients = Vec::new();

@@ -1,8 +1,7 @@
 //! `kv-chaos drive`: runs a workload against a live cluster and records a history for the checkers.
 //!
 //! Each workload has its own file. This module does not start or stop nodes and injects no faults;
-//! that is left to the caller. The `processes` module (`kv-chaos local` and others) has experiments
-//! that combine load and faults.
+//! that is left to the caller. The `experiments` module combines load and faults.
 //!
 //! Invariants:
 //! * Every operation that was sent is in the history. An unknown outcome is recorded as `info`.

@@ -76,6 +76,8 @@ pub struct WorkloadSession {
     stop: Arc<AtomicBool>,
     anomalies: Arc<Mutex<Vec<String>>>,
     samples: Arc<Mutex<Vec<OperationSample>>>,
+    /// The number of successful writes among `samples`.
+    acknowledged: Arc<AtomicU64>,
 }
 
 impl WorkloadSession {
@@ -111,6 +113,7 @@ impl WorkloadSession {
             stop: Arc::default(),
             anomalies: Arc::default(),
             samples: Arc::default(),
+            acknowledged: Arc::default(),
         }
     }
 
@@ -128,6 +131,7 @@ impl WorkloadSession {
             started_at: self.started_at,
             stop: Arc::clone(&self.stop),
             samples: Arc::clone(&self.samples),
+            acknowledged: Arc::clone(&self.acknowledged),
             ..Self::with_zones(first, others, settings)
         }
     }
@@ -149,15 +153,27 @@ impl WorkloadSession {
     /// Records the latency and the result of an operation, as its client observed them. `Ok(true)`
     /// means that a read returned siblings.
     pub fn record_sample(&self, is_write: bool, call_ns: u64, outcome: Result<bool, &Error>) {
-        let sample = OperationSample {
+        self.push_sample(OperationSample {
             zone: self.zone,
             is_write,
             call_ns,
             return_ns: self.now_ns(),
             conflict: matches!(outcome, Ok(true)),
             error: outcome.err().map(|error| error.reason().to_owned()),
-        };
+        });
+    }
+
+    /// Records an operation of any zone or protocol.
+    pub fn push_sample(&self, sample: OperationSample) {
+        if sample.is_write && sample.error.is_none() {
+            self.acknowledged.fetch_add(1, Ordering::Relaxed);
+        }
         self.samples.lock().push(sample);
+    }
+
+    /// Returns the number of successful writes so far, including those of related sessions.
+    pub fn acknowledged_writes(&self) -> u64 {
+        self.acknowledged.load(Ordering::Relaxed)
     }
 
     /// Returns the number of operations that have completed so far, and how many of them failed.

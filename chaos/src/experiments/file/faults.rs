@@ -7,7 +7,7 @@ use toml::Spanned;
 
 use super::error::{ParseError, parse_in_range};
 use super::targets::{RawTargetNames, chosen_target, parse_links, parse_nodes, parse_target};
-use super::value_parsers::{LENGTH_MS_MAX, duration_ms, offset_ms};
+use super::value_parsers::{LENGTH_MS_MAX, duration_ms, offset_ms, parse_ms};
 use crate::experiments::fault::{Fault, FaultType, Wait};
 use crate::experiments::topology::ClusterTopology;
 use meridian_core::catalog::Mode;
@@ -31,7 +31,7 @@ const FAULT_KEYS: &str = "cut, loss, slow, kill, pause, restart, lose-disk, fill
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct RawFault {
     at: Option<Spanned<String>>,
-    after: Option<Spanned<String>>,
+    after: Option<Spanned<toml::Value>>,
     r#for: Option<Spanned<String>>,
     every: Option<Spanned<String>>,
     times: Option<Spanned<usize>>,
@@ -97,6 +97,7 @@ fn repeat(table: &Spanned<RawFault>, first: Fault) -> Result<Vec<Fault>, ParseEr
     let raw = table.get_ref();
     let every_ms = match (first.after, &raw.every, &raw.times) {
         (Some(Wait::Time(pause_ms)), None, _) => pause_ms + first.for_ms,
+        (Some(Wait::Writes(_) | Wait::Transfer), None, _) => first.for_ms,
         (Some(_), Some(every), _) => {
             let message =
                 "every: this setting needs `at`; with `after`, `times` alone repeats the fault";
@@ -134,14 +135,31 @@ fn parse_start(table: &Spanned<RawFault>) -> Result<(u64, Option<Wait>), ParseEr
     match (&table.get_ref().at, &table.get_ref().after) {
         (Some(at), None) => Ok((duration_ms("at", at)?, None)),
         (None, Some(after)) => {
-            let pause_ms = duration_ms("after", after)?;
-            Ok((pause_ms, Some(Wait::Time(pause_ms))))
+            let wait = parse_wait(after)?;
+            Ok((
+                if let Wait::Time(pause_ms) = wait {
+                    pause_ms
+                } else {
+                    0
+                },
+                Some(wait),
+            ))
         }
         (Some(_), Some(_)) | (None, None) => Err(ParseError::at(
             table,
             "fault: each [[fault]] needs either `at` or `after`",
         )),
     }
+}
+
+fn parse_wait(after: &Spanned<toml::Value>) -> Result<Wait, ParseError> {
+    let wait = match (after.get_ref().as_integer(), after.get_ref().as_str()) {
+        (Some(writes @ 1..), _) => Some(Wait::Writes(writes.unsigned_abs())),
+        (_, Some("transfer")) => Some(Wait::Transfer),
+        (_, text) => text.and_then(parse_ms).map(Wait::Time),
+    };
+    let message = "after: expected a duration such as \"5s\", a number of writes such as 1000, or \"transfer\"";
+    wait.ok_or_else(|| ParseError::at(after, message))
 }
 
 fn parse_fault(

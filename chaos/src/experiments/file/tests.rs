@@ -66,6 +66,72 @@ fn faults_with_after_follow_each_other_and_need_local_processes() {
     assert_eq!(parse("mine", EXAMPLE).unwrap().local_setting(), None);
 }
 
+#[test]
+fn workload_replaces_the_load_and_its_guarantees() {
+    let text = r#"about = "x"
+        workload.watch = { writers = 4 }
+        fault = [{ after = 500, kill = "leader", for = "1s", times = 2 }]"#;
+    let experiment = parse("mine", text).unwrap();
+
+    assert_eq!(
+        (experiment.load.clients, experiment.load.txn_clients),
+        (0, 0)
+    );
+    assert_eq!(experiment.faults[1].after, Some(Wait::Writes(500)));
+    assert_eq!(
+        experiment.keyspaces[0].guarantees,
+        [
+            Guarantee::Watches,
+            Guarantee::Convergence,
+            Guarantee::Recovers
+        ]
+    );
+}
+
+#[test]
+fn workload_that_does_not_fit_its_file_is_rejected() {
+    let sync = "keyspace = [{ mode = 'sync' }]";
+    for (text, expected) in [
+        ("[workload.queue]".to_owned(), "unknown variant `queue`"),
+        (
+            "[workload.watch]\nwriter = 1".to_owned(),
+            "unknown field `writer`",
+        ),
+        (
+            "[workload.watch]\nwriters = 0".to_owned(),
+            "writers: 0 is not between 1 and 1024",
+        ),
+        ("[workload.watch]\n[load]".to_owned(), "it replaces [load]"),
+        (
+            "[workload.locks]".to_owned(),
+            "whose mode is sync or snapshot",
+        ),
+        (
+            "fault = [{ at = '1s', alter = 'sync' }]\n[workload.bank]".to_owned(),
+            "remove the fault `alter`",
+        ),
+        (
+            format!("{sync}\nfault = [{{ at = '1s', alter = 'async' }}]\n[workload.redis-reads]"),
+            "with `after`",
+        ),
+        (
+            "fault = [{ after = 'transfer', split = 8 }]".to_owned(),
+            "needs [workload.mirrors]",
+        ),
+        (
+            "fault = [{ after = 0, split = 8 }]".to_owned(),
+            "after: expected a duration",
+        ),
+        (
+            "fault = [{ after = 9000000, split = 8, times = 2 }]".to_owned(),
+            "at most 10000000 writes",
+        ),
+    ] {
+        let error = parse("mine", &format!("about = 'x'\n{text}")).unwrap_err();
+        assert!(error.message.contains(expected), "{text}: {error}");
+    }
+}
+
 /// Replaces `line` in `EXAMPLE` with `replacement` and returns the parse error, or an empty string
 /// if the file is still valid.
 fn error_after_edit(line: &str, replacement: &str) -> String {

@@ -43,7 +43,7 @@ pub(super) fn offset_ms(field: &str, text: &Spanned<String>) -> Result<i64, Pars
     })
 }
 
-fn parse_ms(text: &str) -> Option<u64> {
+pub(in crate::experiments) fn parse_ms(text: &str) -> Option<u64> {
     let digits = text.find(|c: char| !c.is_ascii_digit())?;
     let (number, unit) = text.split_at_checked(digits)?;
     let (_, ms) = UNITS.iter().find(|(name, _)| *name == unit)?;

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use meridian_client::Client;
+use meridian_cluster::topology::TopologyNode;
 
 /// An environment that runs nodes and can inject faults into them. Zones and nodes are identified
 /// by name.
@@ -13,6 +14,9 @@ pub(super) trait ClusterBackend {
 
     /// Returns the names of all nodes, ordered by zone.
     fn nodes(&self) -> Vec<String>;
+
+    /// Returns the nodes of `zone` that are local processes.
+    fn processes_in(&self, zone: &str) -> Vec<TopologyNode>;
 
     /// Connects a client to `zone`. The client never sends data requests to another zone.
     async fn client(&self, zone: &str, timeout: Duration) -> Result<Client, String>;

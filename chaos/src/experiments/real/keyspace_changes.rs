@@ -5,8 +5,8 @@ use meridian_client::proto::admin::v1 as admin;
 use meridian_core::catalog::Mode;
 use tokio::time::{sleep, timeout};
 
-use super::keyspace_setup::KEYSPACE;
 use super::{POLL_INTERVAL, READY_TIMEOUT, error_text};
+use crate::experiments::workloads::stage::KEYSPACE;
 
 /// The interval between the snapshots of a keyspace that has changed to `snapshot` mode. It is short, so that many reads meet a switch.
 const MIRROR_INTERVAL_MS: u64 = 100;

@@ -7,13 +7,7 @@ use meridian_core::catalog::{AckRequirement, Mode, OnZoneLoss};
 use super::load::zones_by_store;
 use super::{POLL_INTERVAL, READY_TIMEOUT, error_text};
 use crate::experiments::experiment::ExperimentKeyspace;
-
-/// The name of the experiment's keyspace, in every replication mode.
-pub(super) const KEYSPACE: &str = "lab";
-
-/// The key in the experiment's keyspace that stores the id of the process that created the
-/// keyspace.
-pub(super) const OWNER_KEY: &str = "made-by-process";
+use crate::experiments::workloads::stage::{KEYSPACE, OWNER_KEY};
 
 /// The default number of shards.
 pub(super) const SHARDS: u32 = 4;

@@ -8,8 +8,8 @@ use meridian_client::proto::admin::v1 as admin;
 use meridian_client::{Client, ReadLevel, ReadOptions};
 use meridian_core::catalog::Mode;
 
-use super::keyspace_setup::KEYSPACE;
 use crate::experiments::time_series;
+use crate::experiments::workloads::stage::KEYSPACE;
 use crate::workloads::WorkloadSession;
 
 /// The lag in milliseconds, by zone. A zone whose lag is unknown has no entry.

@@ -11,12 +11,13 @@ use tokio::time::{Instant, sleep};
 
 use super::backend::ClusterBackend;
 use super::fault_timeline::TimelineStep;
-use super::keyspace_setup::{KEYSPACE, SHARDS};
+use super::keyspace_setup::SHARDS;
 use super::power_loss::PowerLossDisks;
 use super::zone_links::ZoneLinks;
 use super::{POLL_INTERVAL, READY_TIMEOUT, keyspace_changes};
 use crate::experiments::experiment::Experiment;
 use crate::experiments::fault::FaultTarget;
+use crate::experiments::workloads::stage::KEYSPACE;
 use crate::processes::shard_leaders::newest_leader;
 
 /// Timeout of an admin call, so that a paused node cannot block the experiment for longer.
@@ -188,6 +189,7 @@ impl<S: ClusterBackend> LiveCluster<S> {
         }
         let names = self.node_names(&nodes);
         self.backend.start(&names, wipe_disks).await?;
+        self.disks.iter().for_each(PowerLossDisks::on_nodes_ready);
 
         // The first calls may still use a connection to the killed process. A container in an isolated zone never responds.
         let deadline = Instant::now() + ADMIN_TIMEOUT;

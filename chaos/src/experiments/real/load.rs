@@ -8,8 +8,6 @@
 //! every zone.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use meridian_client::{Client, ReadLevel, ReadOptions};
@@ -60,7 +58,6 @@ pub(super) struct RunningLoad {
     txns: Vec<JoinHandle<Result<Vec<Txn>, String>>>,
     banks: Vec<JoinHandle<Result<workloads::BankRun, String>>>,
     writers: JoinSet<Vec<WriteAttempt>>,
-    stop: Arc<AtomicBool>,
     reads: ReadConsistency,
     /// The zones that do not accept writes.
     mirror_zones: Vec<usize>,
@@ -103,7 +100,6 @@ impl RunningLoad {
             txns: Vec::new(),
             banks: Vec::new(),
             writers: JoinSet::new(),
-            stop: Arc::default(),
             reads: experiment.load.reads,
             mirror_zones: Vec::new(),
         };
@@ -115,10 +111,14 @@ impl RunningLoad {
         load.mirror_zones = (0..clients.len())
             .filter(|zone| !accepts_writes(zone))
             .collect();
-        for zone in load.mirror_zones.clone() {
+        for zone in load
+            .mirror_zones
+            .clone()
+            .into_iter()
+            .filter(|_| experiment.workload.is_none())
+        {
             let session = load.new_session("mirror", &[zone], clients, 1)?;
-            load.writers
-                .spawn(read_mirror(session, home, Arc::clone(&load.stop)));
+            load.writers.spawn(read_mirror(session, home));
         }
         Ok(load)
     }
@@ -166,11 +166,7 @@ impl RunningLoad {
         for zone in store {
             for writer in 0..writers {
                 let session = self.new_session("chains", &[*zone], clients, 1)?;
-                let writer = RecordingWriter::from_session(
-                    format!("{zone}.{writer}"),
-                    session,
-                    Arc::clone(&self.stop),
-                );
+                let writer = RecordingWriter::new(format!("{zone}.{writer}"), session);
                 self.writers.spawn(writer.run());
             }
         }
@@ -206,7 +202,6 @@ impl RunningLoad {
     /// observed.
     pub(super) async fn finish(mut self) -> Result<ClientHistory, String> {
         self.session.stop();
-        self.stop.store(true, Ordering::Relaxed);
         let mut history = ClientHistory::default();
         let text = |error: tokio::task::JoinError| error.to_string();
         for registers in self.registers {
@@ -246,16 +241,12 @@ fn spans_several_zones(values: &[String]) -> bool {
     zones.len() > 1
 }
 
-/// Reads from a mirror, as an application in its zone would, until `stop` is set. Writes nothing,
+/// Reads from a mirror, as an application in its zone would, until the session stops. Writes nothing,
 /// so the returned list is empty.
-async fn read_mirror(
-    session: WorkloadSession,
-    home: usize,
-    stop: Arc<AtomicBool>,
-) -> Vec<WriteAttempt> {
+async fn read_mirror(session: WorkloadSession, home: usize) -> Vec<WriteAttempt> {
     let options = ReadOptions::level(ReadLevel::Eventual);
     for index in 0.. {
-        if stop.load(Ordering::Relaxed) {
+        if session.is_stopped() {
             break;
         }
         let start_ns = session.now_ns();

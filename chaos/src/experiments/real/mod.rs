@@ -11,7 +11,7 @@
 //! * `fault_injector`: decides when each step is due;
 //! * `live_cluster`: applies the steps to the nodes;
 //! * `backend`: the interface to the processes or containers;
-//! * `load`: the clients;
+//! * `load` and `workload_runner`: the clients;
 //! * `verdicts`: checks the guarantees.
 #![expect(
     clippy::print_stderr,
@@ -33,8 +33,10 @@ mod power_loss;
 mod processes;
 pub(super) mod soak;
 mod verdicts;
+mod workload_runner;
 mod zone_links;
 
+use std::path::Path;
 use std::time::Duration;
 
 use meridian_client::{ReadLevel, WriteOptions};
@@ -43,6 +45,7 @@ use meridian_core::catalog::Mode;
 
 use super::experiment::{Experiment, ExperimentKeyspace};
 use super::outcome::KeyspaceRun;
+use super::workloads::stage::KEYSPACE;
 use super::{time_series, unreplicated_writes};
 use crate::processes::acked_writes::WriteLedger;
 use crate::processes::convergence_checks::{check_zone, wait_for_convergence};
@@ -50,12 +53,14 @@ use backend::ClusterBackend;
 pub(super) use containers::adapt_to_containers;
 pub(super) use containers::undo::restore_containers;
 use fault_injector::{InjectedFaults, inject_faults};
-use keyspace_setup::{KEYSPACE, wait_until_serving};
+use keyspace_setup::wait_until_serving;
 use lag_samples::LagSamples;
 use live_cluster::LiveCluster;
 use load::{ClientHistory, RunningLoad, zones_by_store};
 pub(super) use orphaned_nodes::kill_all;
+pub(super) use processes::NodeOptions;
 use verdicts::{FinalStateProblems, build_verdicts};
+use workload_runner::{prepare_stage, run_workload};
 
 /// Timeout of a client operation.
 const OPERATION_TIMEOUT: Duration = Duration::from_nanos(time_series::OPERATION_TIMEOUT_NS);
@@ -101,6 +106,7 @@ impl RealTrial<'_> {
     async fn run_on(
         &self,
         mut cluster: LiveCluster<impl ClusterBackend>,
+        dir: &Path,
     ) -> Result<KeyspaceRun, String> {
         let clients = cluster.clients(OPERATION_TIMEOUT).await?;
         let zone_names = cluster.backend.zones();
@@ -111,20 +117,33 @@ impl RealTrial<'_> {
         ))
         .await?;
         cluster.shards = self.keyspace.shards.unwrap_or(keyspace_setup::SHARDS);
+        cluster
+            .disks
+            .iter()
+            .for_each(power_loss::PowerLossDisks::on_nodes_ready);
 
         let load = RunningLoad::start(self.experiment, self.keyspace, self.seed, &clients)?;
+        let stage = Box::pin(prepare_stage(self.keyspace, &cluster, &load.session, dir)).await?;
         let lags = tokio::spawn(LagSamples::collect(
             clients,
             self.keyspace.policy.mode,
             self.experiment.length_ms,
             load.session.clone(),
         ));
-        let injected = inject_faults(self.experiment, &mut cluster, &load.session).await;
-        let exited = cluster.backend.exited_nodes()?;
+        let faults = async {
+            let injected = inject_faults(self.experiment, &mut cluster, &stage).await;
+            let healed = cluster.heal().await;
+            stage.session.stop();
+            healed.map(|()| injected)
+        };
+        let (findings, injected) =
+            tokio::join!(run_workload(self.experiment, &stage), Box::pin(faults));
+        let (findings, injected) = (findings?, injected?);
         let history = load.finish().await?;
-        cluster.heal().await?;
 
         let mut state = self.verify_final_state(&cluster, &history.ledger).await?;
+        let exited = cluster.backend.exited_nodes()?;
+        state.findings = findings;
         state.failures.extend(injected.error.clone());
         state.failures.extend(history.read_errors.iter().cloned());
         state.failures.extend(
@@ -162,7 +181,14 @@ impl RealTrial<'_> {
         let can_diverge =
             self.keyspace.policy.mode == Mode::Async && self.experiment.load.clients > 0;
         let in_conflict = u64::try_from(history.in_conflict.len()).ok();
+        let workload = state
+            .findings
+            .as_ref()
+            .map(|findings| findings.summary.clone());
+        let planned = super::new_run(experiment, self.keyspace);
         KeyspaceRun {
+            load: workload.clone().unwrap_or_else(|| planned.load.clone()),
+            workload,
             one_zone_only_ms: Some(unreplicated_writes::longest_period_ms(
                 experiment,
                 self.keyspace,
@@ -172,7 +198,7 @@ impl RealTrial<'_> {
             keys_in_conflict: in_conflict.filter(|_| can_diverge),
             zones,
             verdicts: build_verdicts(self, history, state, begin_ns, injected.period),
-            ..super::new_run(experiment, self.keyspace)
+            ..planned
         }
     }
 

@@ -12,11 +12,12 @@ use crate::processes::lossy_fs::LossyDisk;
 pub(super) struct PowerLossDisks {
     disks: BTreeMap<String, LossyDisk>,
     rng: SmallRng,
+    ignores_fsync: bool,
 }
 
 impl PowerLossDisks {
     /// Mounts a disk on the data directory of each node, which must not have started yet.
-    pub(super) fn mount(cluster: &Cluster, seed: u64) -> Result<Self, String> {
+    pub(super) fn mount(cluster: &Cluster, seed: u64, ignores_fsync: bool) -> Result<Self, String> {
         let mut disks = BTreeMap::new();
         for node in cluster.topology.nodes() {
             let disk = LossyDisk::mount(&cluster.data_dir(&node.name));
@@ -29,8 +30,16 @@ impl PowerLossDisks {
         }
         Ok(Self {
             disks,
+            ignores_fsync,
             rng: SmallRng::seed_from_u64(seed),
         })
+    }
+
+    /// Starts to ignore fsync, if requested. What a node has written during its start must survive, or it could not start again.
+    pub(super) fn on_nodes_ready(&self) {
+        if self.ignores_fsync {
+            self.disks.values().for_each(LossyDisk::ignore_fsync);
+        }
     }
 
     /// Discards unsynced data of the killed `nodes`.

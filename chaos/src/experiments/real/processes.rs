@@ -14,55 +14,94 @@ use super::live_cluster::LiveCluster;
 use super::power_loss::PowerLossDisks;
 use super::{RealTrial, error_text, orphaned_nodes, until_interrupted};
 use crate::experiments::outcome::KeyspaceRun;
-use crate::experiments::topology::ClusterTopology;
+use crate::experiments::workloads::stage::KEYSPACE;
+
+/// The settings of local nodes that come from the command line.
+#[derive(Clone, Debug, Default)]
+pub(in crate::experiments) struct NodeOptions {
+    /// The path of `kv-node`.
+    pub(in crate::experiments) program: Option<PathBuf>,
+    /// The number of core threads per node, 1 by default.
+    pub(in crate::experiments) core_threads: Option<u32>,
+    /// A bug to turn on in the Redis front end.
+    pub(in crate::experiments) bug: Option<String>,
+    /// Whether the disks of `power-loss` ignore fsync.
+    pub(in crate::experiments) ignores_fsync: bool,
+    /// A directory that receives the nodes' logs.
+    pub(in crate::experiments) log_dir: Option<PathBuf>,
+}
 
 impl RealTrial<'_> {
     /// Runs the experiment for this keyspace on local node processes, which stop when the run ends.
-    /// `program` is the path of `kv-node`.
     pub(in crate::experiments) fn run_on_processes(
         &self,
-        program: Option<PathBuf>,
+        options: &NodeOptions,
     ) -> Result<KeyspaceRun, String> {
         orphaned_nodes::kill_all()?;
         // Rejects the faults of the simulator before any node starts.
         schedule_steps(&self.experiment.faults)?;
         let dir = orphaned_nodes::create_owned_dir()?;
-        until_interrupted(async {
+        let run = until_interrupted(async {
             self.print_status("starting the nodes");
-            let cluster = create_cluster(&self.experiment.topology, dir.path(), program)?;
-            let disks = self
-                .experiment
-                .has_power_loss
-                .then(|| PowerLossDisks::mount(&cluster, self.seed))
-                .transpose()?;
+            let cluster = self.create_cluster(dir.path(), options)?;
+            let mount = || PowerLossDisks::mount(&cluster, self.seed, options.ignores_fsync);
+            let disks = self.experiment.has_power_loss.then(mount).transpose()?;
 
             // After an error, the nodes are dropped before the disks.
             let mut nodes = cluster;
             nodes.start_all().await?;
             let mut cluster = LiveCluster::new(self.experiment, nodes, self.seed).await?;
             cluster.disks = disks;
-            self.run_on(cluster).await
-        })
+            Box::pin(self.run_on(cluster, dir.path())).await
+        });
+
+        if let Some(log_dir) = &options.log_dir {
+            copy_logs(dir.path(), log_dir).map_err(|error| {
+                format!(
+                    "cannot copy the node logs to {}: {error}",
+                    log_dir.display()
+                )
+            })?;
+        }
+        run
+    }
+
+    fn create_cluster(&self, dir: &Path, options: &NodeOptions) -> Result<Cluster, String> {
+        let topology = &self.experiment.topology;
+        let shape = ClusterShape {
+            zones: u8::try_from(topology.zones.len()).map_err(error_text)?,
+            nodes_per_zone: u8::try_from(topology.nodes_per_zone).map_err(error_text)?,
+        };
+        let config = ClusterConfig::new(
+            shape,
+            options.program.clone(),
+            dir,
+            options.core_threads.unwrap_or(1),
+        );
+
+        let cluster = Cluster::create(&config)?
+            .allow_faults()
+            .with_injected_bug(options.bug.clone());
+        match &self.experiment.workload {
+            Some((_, profile)) if profile.uses_redis => cluster.with_redis(KEYSPACE),
+            Some(_) | None => Ok(cluster),
+        }
     }
 }
 
-fn create_cluster(
-    topology: &ClusterTopology,
-    dir: &Path,
-    program: Option<PathBuf>,
-) -> Result<Cluster, String> {
-    let shape = ClusterShape {
-        zones: u8::try_from(topology.zones.len()).map_err(error_text)?,
-        nodes_per_zone: u8::try_from(topology.nodes_per_zone).map_err(error_text)?,
-    };
-    let cluster = Cluster::create(&ClusterConfig {
-        shape,
-        program,
-        dir: dir.to_owned(),
-        core_threads: 1,
-        first_subnet: std::process::id().to_le_bytes()[0],
-    })?;
-    Ok(cluster.allow_faults())
+fn copy_logs(from: &Path, to: &Path) -> std::io::Result<()> {
+    std::fs::create_dir_all(to)?;
+    for entry in std::fs::read_dir(from)? {
+        let entry = entry?;
+        if entry
+            .path()
+            .extension()
+            .is_some_and(|extension| extension == "log")
+        {
+            std::fs::copy(entry.path(), to.join(entry.file_name()))?;
+        }
+    }
+    Ok(())
 }
 
 /// Removes the contents of `dir`, which may be a mount point.
@@ -86,6 +125,11 @@ impl ClusterBackend for Cluster {
     fn nodes(&self) -> Vec<String> {
         let nodes = self.topology.nodes().into_iter();
         nodes.map(|node| node.name).collect()
+    }
+
+    fn processes_in(&self, zone: &str) -> Vec<TopologyNode> {
+        let nodes = self.topology.nodes().into_iter();
+        nodes.filter(|node| node.zone == zone).collect()
     }
 
     async fn client(&self, zone: &str, timeout: Duration) -> Result<Client, String> {

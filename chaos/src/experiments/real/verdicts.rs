@@ -15,6 +15,7 @@ use crate::experiments::experiment::ReadConsistency;
 use crate::experiments::guarantee::Guarantee;
 use crate::experiments::guarantee_coverage::{FaultPeriod, GuaranteeAssessment, GuaranteeCoverage};
 use crate::experiments::outcome::GuaranteeVerdict;
+use crate::experiments::workloads::workload::Findings;
 use crate::histories::bank_transfers;
 use crate::histories::registers::{self, RecordStatus, RegisterOp, RegisterRecord};
 
@@ -37,6 +38,8 @@ pub(super) struct FinalStateProblems {
     pub(super) divergence: Option<String>,
     /// Messages about nodes that exited unexpectedly, panicked or did not recover.
     pub(super) failures: Vec<String>,
+    /// The result of the named workload.
+    pub(super) findings: Option<Findings>,
 }
 
 /// The violations of one guarantee, and the number of operations that could have revealed one.
@@ -62,7 +65,20 @@ pub(super) fn build_verdicts(
         state,
         period,
     };
+    let profile = trial
+        .experiment
+        .workload
+        .as_ref()
+        .map(|(_, profile)| profile);
+    let of_workload = profile
+        .map(|profile| profile.guarantee)
+        .zip(state.findings.as_ref());
     let verdict = |guarantee: &Guarantee| {
+        if let Some((_, findings)) = of_workload.filter(|(checked, _)| checked == guarantee) {
+            let is_required = keyspace.guarantees.contains(guarantee);
+            return assess_workload(findings).into_verdict(*guarantee, keyspace, is_required);
+        }
+
         let result = observed.check(*guarantee);
         // A guarantee that cannot be checked on real nodes is required only if the file lists it.
         let is_required =
@@ -92,12 +108,46 @@ pub(super) fn build_verdicts(
         };
         assessment.into_verdict(*guarantee, keyspace, is_required)
     };
-    keyspace.guarantees.iter().map(verdict).collect()
+
+    // These are reported even if `hold` omits them.
+    let failed = (!state.failures.is_empty()).then_some(Guarantee::Recovers);
+    let unlisted = of_workload
+        .map(|(checked, _)| checked)
+        .into_iter()
+        .chain(failed);
+    let unlisted: Vec<_> = unlisted
+        .filter(|one| !keyspace.guarantees.contains(one))
+        .collect();
+    keyspace
+        .guarantees
+        .iter()
+        .chain(&unlisted)
+        .map(verdict)
+        .collect()
+}
+
+fn assess_workload(findings: &Findings) -> GuaranteeAssessment {
+    let summary = findings.summary.clone();
+    if !findings.violations.is_empty() {
+        let lines = findings.violations.iter().take(COUNTEREXAMPLE_LINES_MAX);
+        GuaranteeAssessment::broken(summary, lines.cloned().collect())
+    } else if findings.is_exercised {
+        GuaranteeAssessment::held(summary)
+    } else {
+        GuaranteeAssessment::not_tried(
+            "the workload achieved too little to reveal a violation".to_owned(),
+        )
+    }
 }
 
 const fn unsupported_reason(guarantee: Guarantee) -> &'static str {
-    if matches!(guarantee, Guarantee::Mirrors) {
-        "this guarantee can be checked only in the simulator (--on sim) or with `kv-chaos mirrors`"
+    if matches!(guarantee, Guarantee::Watches | Guarantee::Fencing) {
+        "this guarantee can be checked only by its [workload]"
+    } else if matches!(
+        guarantee,
+        Guarantee::Mirrors | Guarantee::Staleness | Guarantee::AtMostOnce
+    ) {
+        "this guarantee can be checked only in the simulator (--on sim), or by its [workload]"
     } else {
         "this guarantee can be checked only in the simulator; use --on sim"
     }
@@ -154,6 +204,8 @@ impl RealRunEvidence<'_> {
             | Guarantee::Mirrors
             | Guarantee::AtMostOnce
             | Guarantee::Receipts
+            | Guarantee::Watches
+            | Guarantee::Fencing
             | Guarantee::NoResurrection
             | Guarantee::SurvivesModeChange => return None,
         };

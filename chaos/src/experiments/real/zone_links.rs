@@ -20,6 +20,9 @@ const LOSS_RATE: f64 = 0.25;
 /// zones in effect while the final state is verified.
 const EXPIRY_MARGIN_MS: u64 = 60_000;
 
+/// The lifetime of the faults of an experiment that can outlast its planned length. Its nodes end with it.
+const LOCAL_EXPIRY_MS: u64 = 23 * 3_600_000;
+
 /// The state of the link from one zone to another, in one direction.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 struct ZoneLinkState {
@@ -54,7 +57,11 @@ impl ZoneLinks {
         Self {
             by_zone_pair: links.collect(),
             zone_names,
-            fault_ttl_ms: experiment.length_ms + EXPIRY_MARGIN_MS,
+            fault_ttl_ms: if experiment.local_setting().is_some() {
+                LOCAL_EXPIRY_MS
+            } else {
+                experiment.length_ms + EXPIRY_MARGIN_MS
+            },
         }
     }
 

@@ -111,6 +111,7 @@ impl SimulatedRunEvidence<'_> {
                 "reads from mirrors",
             ),
             Guarantee::AtMostOnce => (self.count_writes(|op| op.attempts > 1), "retried writes"),
+            Guarantee::Watches | Guarantee::Fencing => (0, "operations of its workload"),
             Guarantee::NoResurrection => (self.count_writes(is_delete), "acknowledged deletes"),
             Guarantee::SurvivesModeChange if self.report.stats.alters.completed == 0 => (
                 0,

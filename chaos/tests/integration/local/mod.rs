@@ -88,13 +88,21 @@ fn majority_serves_and_minority_rejects_when_the_leader_zone_is_partitioned() {
 
 #[test]
 fn mirror_killed_while_receiving_serves_only_complete_cuts() {
-    let report = run_experiment(
-        "mirrors --kills 3 --shards 2 --chains 2 --keys 8 --batches 1 --value-bytes 500 --delays-ms 5,10,15",
+    let output = run_kv_chaos(
+        "mirrors --kills 3 --shards 2 --chains 2 --keys 8 --batches 1 --value-bytes 500 --delays-ms 5,10,15 --json",
     );
-    assert_eq!(report["kills"].as_u64(), Some(3), "{report}");
-    for mirror in rows(&report, "mirrors") {
-        assert!(mirror["generations"].as_u64() > Some(1), "{report}");
-    }
+    assert!(output.status.success(), "{output:?}");
+
+    let report: Value = serde_json::from_slice(&output.stdout).unwrap();
+    let run = &report["runs"][0];
+    assert_eq!(rows(run, "faults").len(), 3, "{run}");
+    assert_eq!(
+        [
+            &run["verdicts"][0]["promise"],
+            &run["verdicts"][0]["verdict"]
+        ],
+        ["mirrors", "held"]
+    );
 }
 
 #[test]

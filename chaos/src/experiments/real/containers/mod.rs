@@ -23,13 +23,14 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use meridian_client::Client;
 use meridian_client::proto::admin::v1 as admin;
+use meridian_cluster::topology::TopologyNode;
 
 use super::backend::ClusterBackend;
 use super::fault_timeline::schedule_steps;
-use super::keyspace_setup::KEYSPACE;
 use super::live_cluster::LiveCluster;
 use super::{POLL_INTERVAL, READY_TIMEOUT, RealTrial, error_text, until_interrupted};
 use crate::experiments::outcome::KeyspaceRun;
+use crate::experiments::workloads::stage::KEYSPACE;
 use cluster::ContainerCluster;
 pub(in crate::experiments) use compatibility::adapt_to_containers;
 use undo_log::UndoLog;
@@ -70,6 +71,7 @@ impl RealTrial<'_> {
         let since = SystemTime::now()
             .duration_since(UNIX_EPOCH)
             .map_err(error_text)?;
+        let dir = cluster.dir.clone();
         let backend = ContainerBackend {
             zone_count: self.experiment.topology.zones.len(),
             since_s: since.as_secs(),
@@ -79,7 +81,7 @@ impl RealTrial<'_> {
             undo_log,
         };
         let cluster = LiveCluster::new(self.experiment, backend, self.seed).await?;
-        self.run_on(cluster).await
+        self.run_on(cluster, &dir).await
     }
 }
 
@@ -182,6 +184,10 @@ impl ClusterBackend for ContainerBackend {
         zones
             .flat_map(|zone| self.cluster.zone_nodes(zone))
             .collect()
+    }
+
+    fn processes_in(&self, _zone: &str) -> Vec<TopologyNode> {
+        Vec::new()
     }
 
     async fn client(&self, zone: &str, timeout: Duration) -> Result<Client, String> {

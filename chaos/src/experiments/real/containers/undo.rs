@@ -11,8 +11,8 @@ use super::cluster::{ContainerCluster, cluster_dir};
 use super::docker_cli::{self, Container};
 use super::undo_log::{SavedLinkFaults, UndoLog};
 use super::{ADMIN_TIMEOUT, KEYSPACE, error_text, retry, until_interrupted};
-use crate::experiments::real::keyspace_setup::OWNER_KEY;
 use crate::experiments::real::orphaned_nodes;
+use crate::experiments::workloads::stage::OWNER_KEY;
 
 /// Undoes the changes that an experiment made to the container cluster, if it left an undo log, and
 /// returns whether there was one. Fails if the log belongs to another process that is still
