@@ -18,15 +18,15 @@ fn options(seed: u64, mode: Mode) -> RunOptions {
     }
 }
 
-/// Asserts that an early seed fails `check` with `bug`.
-fn assert_detected(mode: Mode, bug: InjectedBug, check: &str) {
+/// Asserts that an early seed fails with `bug`. `expected` is the check, or a part of its message.
+fn assert_detected(mode: Mode, bug: InjectedBug, expected: &str) {
     let is_detected = |seed| {
         let options = RunOptions {
             injected_bugs: bug.switches(),
             ..options(seed, mode)
         };
         let violation = run(options, TraceWriter::default()).violation;
-        violation.is_some_and(|violation| violation.check == check)
+        violation.is_some_and(|found| found.check == expected || found.message.contains(expected))
     };
     assert!((1..=60).any(is_detected));
 }
@@ -55,8 +55,17 @@ fn retry_with_other_keys_that_commits_again_is_detected() {
 }
 
 #[test]
-fn consumer_that_skips_a_write_at_a_change_of_zone_is_detected() {
-    assert_detected(Mode::Async, InjectedBug::MoveSkipsWrite, "feed-contents");
+fn consumer_that_receives_a_write_twice_is_detected() {
+    assert_detected(Mode::Async, InjectedBug::MoveRepeatsWrite, "feed-repeat");
+}
+
+#[test]
+fn consumer_that_keeps_a_stale_state_is_detected() {
+    assert_detected(
+        Mode::Async,
+        InjectedBug::MoveKeepsStaleState,
+        "a consumer of the change feed has not caught up",
+    );
 }
 
 #[test]

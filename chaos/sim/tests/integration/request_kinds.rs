@@ -29,6 +29,10 @@ const ENUMS: [(&str, &str); 5] = [
     ),
 ];
 
+/// A gap in the simulator: a core sends this after a group's only replica has started from an old copy of its store, and no swarm has
+/// that fault. Unit tests of the core cover the quarantine.
+const NEVER_SENT: [(&str, &str); 1] = [("ControlRequest", "Reincarnate")];
+
 fn variants(name: &str, source: &'static str) -> Vec<&'static str> {
     let (_, rest) = source.split_once(&format!("pub enum {name} {{\n")).unwrap();
     let lines = rest.lines().take_while(|line| *line != "}");
@@ -38,7 +42,7 @@ fn variants(name: &str, source: &'static str) -> Vec<&'static str> {
         .collect()
 }
 
-/// Returns the kinds that none of `runs` sends. Stops as soon as there are none.
+/// Returns the kinds that none of `runs` sends. Stops as soon as only `NEVER_SENT` is left.
 fn unsent(runs: impl Iterator<Item = RunOptions>) -> Vec<(&'static str, &'static str)> {
     let kinds = ENUMS.map(|(name, source)| {
         variants(name, source)
@@ -50,7 +54,7 @@ fn unsent(runs: impl Iterator<Item = RunOptions>) -> Vec<(&'static str, &'static
         let report = run(options, TraceWriter::default());
         assert_eq!(report.failure_line(), None);
         unsent.retain(|(name, variant)| !report.stats.requests.contains(name, variant));
-        if unsent.is_empty() {
+        if unsent == NEVER_SENT {
             break;
         }
     }
@@ -58,7 +62,7 @@ fn unsent(runs: impl Iterator<Item = RunOptions>) -> Vec<(&'static str, &'static
 }
 
 #[test]
-fn every_kind_of_request_is_sent_by_a_swarm() {
+fn swarms_send_every_kind_of_request_but_the_known_gap() {
     let swarms = [
         (ScenarioKind::Ordinary, Mode::Async),
         (ScenarioKind::Ordinary, Mode::Sync),
@@ -77,7 +81,7 @@ fn every_kind_of_request_is_sent_by_a_swarm() {
             features: ScenarioToggle::Always,
             ..RunOptions::plain(seed, 20, mode)
         });
-    assert_eq!(unsent(runs.take(60)), []);
+    assert_eq!(unsent(runs.take(60)), NEVER_SENT);
 }
 
 #[test]
