@@ -56,7 +56,7 @@ pub struct LocalFlags {
     /// Simulate power loss: store the data on a FUSE file system that discards writes that were not fsynced when a node is killed.
     #[arg(long)]
     pub(super) lossy: bool,
-    /// Make the --lossy file system ignore fsync. The run must then report lost writes, which verifies that it can detect them.
+    /// Make the --lossy file system ignore fsync. The run must then fail, which verifies that it detects lost writes.
     #[arg(long, requires = "lossy")]
     pub(super) deaf: bool,
     #[command(flatten)]

@@ -37,6 +37,7 @@ mod workload_runner;
 mod zone_links;
 
 use std::path::Path;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use meridian_client::{ReadLevel, WriteOptions};
@@ -133,6 +134,10 @@ impl RealTrial<'_> {
         let faults = async {
             let injected = inject_faults(self.experiment, &mut cluster, &stage).await;
             let healed = cluster.heal().await;
+            stage
+                .signals
+                .is_abandoned
+                .store(injected.error.is_some(), Ordering::Relaxed);
             stage.session.stop();
             healed.map(|()| injected)
         };
@@ -141,7 +146,14 @@ impl RealTrial<'_> {
         let (findings, injected) = (findings?, injected?);
         let history = load.finish().await?;
 
-        let mut state = self.verify_final_state(&cluster, &history.ledger).await?;
+        let mut state = if self.experiment.workload.is_some() && findings.is_none() {
+            FinalStateProblems {
+                is_abandoned: true,
+                ..FinalStateProblems::default()
+            }
+        } else {
+            self.verify_final_state(&cluster, &history.ledger).await?
+        };
         let exited = cluster.backend.exited_nodes()?;
         state.findings = findings;
         state.failures.extend(injected.error.clone());

@@ -38,6 +38,8 @@ pub(super) struct FinalStateProblems {
     pub(super) divergence: Option<String>,
     /// Messages about nodes that exited unexpectedly, panicked or did not recover.
     pub(super) failures: Vec<String>,
+    /// Whether one of `failures` has ended the run before anything else was checked.
+    pub(super) is_abandoned: bool,
     /// The result of the named workload.
     pub(super) findings: Option<Findings>,
 }
@@ -74,6 +76,11 @@ pub(super) fn build_verdicts(
         .map(|profile| profile.guarantee)
         .zip(state.findings.as_ref());
     let verdict = |guarantee: &Guarantee| {
+        if state.is_abandoned && *guarantee != Guarantee::Recovers {
+            let reason = "the run stopped when the cluster did not recover".to_owned();
+            return GuaranteeAssessment::not_tried(reason)
+                .into_verdict(*guarantee, keyspace, false);
+        }
         if let Some((_, findings)) = of_workload.filter(|(checked, _)| checked == guarantee) {
             let is_required = keyspace.guarantees.contains(guarantee);
             return assess_workload(findings).into_verdict(*guarantee, keyspace, is_required);

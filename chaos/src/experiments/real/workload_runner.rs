@@ -64,7 +64,7 @@ pub(super) async fn prepare_stage(
     })
 }
 
-/// Runs the workload, if the experiment has one.
+/// Runs the workload. Returns `None` if the experiment has none, or if the run was abandoned.
 pub(super) async fn run_workload(
     experiment: &Experiment,
     stage: &Stage,
@@ -76,12 +76,16 @@ pub(super) async fn run_workload(
 
     let overdue = async {
         stage.stopped().await;
+        if stage.signals.is_abandoned.load(Ordering::Relaxed) {
+            return Ok(None);
+        }
         sleep(FINISH_TIMEOUT).await;
+        Err("timed out waiting for the workload to finish after the faults".to_owned())
     };
     let findings = tokio::select! {
-        findings = workload.get().run(stage) => findings,
-        () = overdue => Err("timed out waiting for the workload to finish after the faults".to_owned()),
+        findings = workload.get().run(stage) => findings.map(Some),
+        result = overdue => result,
     };
     stage.signals.has_ended.store(true, Ordering::Relaxed);
-    findings.map(Some)
+    findings
 }

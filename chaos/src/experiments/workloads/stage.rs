@@ -56,6 +56,8 @@ pub struct Signals {
     pub has_begun: AtomicBool,
     /// Set when the workload has returned.
     pub has_ended: AtomicBool,
+    /// Set if the faults could not be injected or ended, so that the checks would only time out.
+    pub is_abandoned: AtomicBool,
     /// The number of times that the workload has seen a mirror receive a new snapshot.
     pub transfers: AtomicU64,
     /// The changes of the mode so far.
