@@ -119,7 +119,9 @@ impl OpIntervals {
             let mut others = outages.iter();
             others.all(|item| item.to_ms <= stall.from_ms || stall.to_ms <= item.from_ms)
         };
-        let stalls: Vec<TimeInterval> = self.stalls().filter(is_disjoint).collect();
+        let mut stalls: Vec<TimeInterval> = self.stalls().filter(is_disjoint).collect();
+        // Several clients can wait for the same moment.
+        stalls.dedup_by_key(|stall| stall.to_ms);
         outages.extend(stalls);
         outages.sort_unstable_by_key(|item| item.from_ms);
         for outage in &mut outages {
@@ -288,6 +290,13 @@ mod tests {
         let timed_out =
             (0..9).map(|n| ended_between(n * 3_000, n * 3_000 + 2_900, Some("TRANSPORT")));
         assert_eq!(outages(&[timed_out.collect()]), [(0, 26_900)]);
+    }
+
+    #[test]
+    fn clients_that_stall_together_are_one_outage() {
+        let stalled = vec![ended_between(10_000, 13_000, None); 3];
+        let around = [steady(0, 10_000, None), steady(13_100, LENGTH_MS, None)].concat();
+        assert_eq!(outages(&[stalled, around]), [(10_000, 13_000)]);
     }
 
     #[test]
