@@ -138,7 +138,10 @@ impl<'a> KeyspaceClient<'a> {
 
     /// Extends the deadline if an alter or a split may have caused `error`.
     fn allow_time_after(&self, error: &kv::Error) {
+        // Afterward, a mirror has nothing to serve until its first new snapshot has crossed the WAN.
+        let awaits_snapshot = error.reason == "STALE" && self.service.is_mirrored(self.keyspace);
         if error.reason == "KEYSPACE_MOVING"
+            || awaits_snapshot
             || (error.retryable && self.service.is_switching(self.keyspace))
         {
             self.has_met_alter.store(true, Ordering::Relaxed);
