@@ -111,7 +111,12 @@ impl PairClient {
 
     async fn call(&mut self, commands: &Commands, is_write: bool) -> Result<Vec<String>, String> {
         let (zone, call_ns) = (self.zone + 1, self.stage.session.now_ns());
-        let failure = |error: String| format!("{commands:?} failed in zone {zone}: {error}");
+        let failure = |error: String| {
+            let (from_ms, to_ms) = (call_ns / 1_000_000, self.stage.session.now_ns() / 1_000_000);
+            self.stage
+                .record(self.zone, is_write, call_ns, error.split(' ').next());
+            format!("{commands:?} failed in zone {zone}, from {from_ms} ms to {to_ms} ms: {error}")
+        };
         let reply = self.connection.call(commands).await;
         let reply = reply.map_err(|error| failure(error.to_string()))?;
 
