@@ -53,7 +53,7 @@ BUILD_CHAOS = $(BUILD) $(if $(filter release,$(PROFILE)),-p meridian-chaos) --bi
 .PHONY: help demo demo-binaries tour up down
 .PHONY: setup build binaries all-binaries fast client bench-binaries python test-wheel image package release clean clean-workspace
 .PHONY: test build-tests fmt fmt-check clippy lint audit
-.PHONY: pair swarm swarm-long experiments
+.PHONY: pair swarm swarm-long experiments redis-reads
 .PHONY: conformance incidents python-check analytics-check grpc-check examples-check redis-check console-check
 .PHONY: soak members-check repair-check upgrade-check sites-check space-check bulk-check drills containers-check release-check package-check chart-check kubernetes-check
 
@@ -190,6 +190,10 @@ swarm-long: ## Simulate new seeds of every mode and run the experiments (SEEDS=1
 experiments: binaries ## Run the built-in experiments: all on the simulator (SEEDS=3), some on real processes
 	@$(BUILD_CHAOS)
 	@chaos/e2e/experiments.sh "$(BIN_DIR)"
+
+redis-reads: binaries ## Check that Redis reads of several keys see real states, and that alters only delay commands; needs an idle machine
+	@$(BUILD_CHAOS)
+	@"$(BIN_DIR)/kv-chaos" redis-reads --seconds 4
 
 ##@ Test clients and protocols
 

@@ -33,8 +33,6 @@ for name in $real; do try "$name" --on local; done
 "$bin/kv-chaos" cache --keys 100 --seconds 4 || failed+=(cache)
 # Redis commands take effect at most once through leader kills and partitions.
 "$bin/kv-chaos" redis --kills 4 --partitions 2 || failed+=(redis)
-# Redis reads of several keys see real states, and alters only delay commands.
-"$bin/kv-chaos" redis-reads --seconds 4 || failed+=(redis-reads)
 # The commands whose full runs take minutes, briefly.
 "$bin/kv-chaos" local --kills 2 --every-ms 1500 --writers 4 || failed+=(local)
 "$bin/kv-chaos" bank --minutes 0.15 --kill-every 3 --clients 8 || failed+=(bank)
