@@ -161,8 +161,12 @@ impl ReadTask {
             self.read.query = query;
             let mut expected = fields(&whole);
             expected.retain(|(name, _)| names.contains(name));
+            // A selection of fields may return a small map whole.
+            let may_be_whole = matches!(self.read.query, Query::Fields { .. });
+            let is_expected =
+                |found| found == expected || (may_be_whole && found == fields(&whole));
             if let Some(part) = self.key_state(cluster)
-                && (live_versions(&part) != live_versions(&whole) || fields(&part) != expected)
+                && (live_versions(&part) != live_versions(&whole) || !is_expected(fields(&part)))
             {
                 let message = format!(
                     "on n{}, {:?} returned {part:?}, but a get returned {whole:?}",
