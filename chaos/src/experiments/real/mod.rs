@@ -33,6 +33,7 @@ mod power_loss;
 mod processes;
 pub(super) mod soak;
 mod verdicts;
+mod waits;
 mod workload_runner;
 mod zone_links;
 
@@ -61,20 +62,13 @@ use load::{ClientHistory, RunningLoad, zones_by_store};
 pub(super) use orphaned_nodes::kill_all;
 pub(super) use processes::NodeOptions;
 use verdicts::{FinalStateProblems, build_verdicts};
+use waits::{POLL_INTERVAL, READY_TIMEOUT, error_text};
 use workload_runner::{prepare_stage, run_workload};
 
 /// Timeout of a client operation.
 const OPERATION_TIMEOUT: Duration = Duration::from_nanos(time_series::OPERATION_TIMEOUT_NS);
 /// Timeout of the calls that verify the final state.
 const VERIFY_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long to wait for every zone to serve a new keyspace, or to serve it again after the faults
-/// end.
-const READY_TIMEOUT: Duration = Duration::from_mins(1);
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
-
-fn error_text(error: impl ToString) -> String {
-    error.to_string()
-}
 
 /// One run of an experiment on real nodes, for one keyspace.
 pub(super) struct RealTrial<'a> {

@@ -183,7 +183,7 @@ mod tests {
         assert_eq!(verdict.findings, Vec::<String>::new());
         assert_eq!(
             verdict.summary(),
-            "acquisitions=2 paused=1 accepted=1 refused-as-stale=1 lost=1"
+            "2 acquisitions; 1 holders were paused, and 1 lost the lease; 1 actions were accepted, and 1 rejected as late"
         );
     }
 
