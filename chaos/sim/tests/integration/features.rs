@@ -80,3 +80,27 @@ fn relay_through_another_zone_is_detected() {
     };
     assert!((1..=40).any(is_detected));
 }
+
+/// With this seed, a relay in the sender's zone has its own route through a third zone.
+#[test]
+fn second_relay_keeps_resident_data_out_of_a_third_zone() {
+    let by_seed = ScenarioToggle::BySeed;
+    let options = RunOptions {
+        topology: Some(Topology::THREE_BY_THREE),
+        alters: by_seed,
+        members: by_seed,
+        backups: by_seed,
+        retires: by_seed,
+        caches: by_seed,
+        corruption: by_seed,
+        deaths: by_seed,
+        splits: by_seed,
+        wan: by_seed,
+        steady: by_seed,
+        early_end: by_seed,
+        get_rounds: by_seed,
+        features: by_seed,
+        ..RunOptions::plain(13_700_076, 60, Mode::Async)
+    };
+    assert_eq!(run(options, TraceWriter::default()).failure_line(), None);
+}

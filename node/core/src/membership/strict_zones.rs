@@ -47,12 +47,6 @@ impl StrictResponses {
         message: &PeerMessage,
     ) -> bool {
         let catalog = &node.catalog;
-        let (message, is_own) = if let PeerMessage::Relayed(relayed) = message {
-            (&*relayed.message, false)
-        } else {
-            (message, true)
-        };
-
         let keyspace = match message {
             PeerMessage::Raft { group, .. }
             | PeerMessage::RaftSnapshot { group, .. }
@@ -64,13 +58,15 @@ impl StrictResponses {
                     .until_ns
                     .get(&to)
                     .is_some_and(|until_ns| node.now.mono_ns < *until_ns);
-                return (is_awaited || !is_own)
+                return is_awaited
                     && catalog
                         .keyspaces
                         .values()
                         .any(|keyspace| catalog.excludes_zone(keyspace, zone));
             }
-            PeerMessage::Admission(_) | PeerMessage::Relayed(_) | PeerMessage::Pulse(_) => None,
+            // Only the sender is sure to know the keyspace. It chooses a third zone itself if it needs one.
+            PeerMessage::Relayed(_) => return true,
+            PeerMessage::Admission(_) | PeerMessage::Pulse(_) => None,
         };
         let keyspace = keyspace.and_then(|id| catalog.keyspaces.get(&id));
         keyspace.is_some_and(|keyspace| catalog.excludes_zone(keyspace, zone))
