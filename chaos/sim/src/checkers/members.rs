@@ -285,7 +285,10 @@ impl Model<'_> {
             .filter(|pop| pop.is_pop())
             .filter_map(|pop| Some((pop, &pop.returned.as_ref()?.first()?.value)));
         for (pop, value) in popped {
-            let Some(push) = push_of(value) else { continue };
+            // What a pop has seen in one of its runs says nothing about the run that answered.
+            let Some(push) = push_of(value).filter(|_| !self.may_run_twice(pop)) else {
+                continue;
+            };
             if remaining
                 .iter()
                 .any(|other| other.id == push.id || (has_seen(push, other) && has_seen(pop, other)))

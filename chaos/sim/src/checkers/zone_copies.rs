@@ -126,7 +126,13 @@ impl ZoneCopyChecker {
                     "a planned change left zone {} without writes that it had in keyspace {}: keyspace {} is complete only in {:?}",
                     obligation.zone.0, obligation.old.0.0, new.id.0, obligation.copied_to
                 );
-                return Err(Violation::new("copies", now, message));
+                let stored = |layout| stored_writes(disks, obligation.zone, layout);
+                return Err(Violation::new("copies", now, message).with_details(vec![
+                    format!("it had: {:?}", obligation.writes),
+                    format!("its old copy has: {:?}", stored(obligation.old)),
+                    format!("its new copy has: {:?}", stored((new.id, new.shards))),
+                    format!("{:?}", self.catalog.copies),
+                ]));
             }
             self.obligations.push(obligation);
         }

@@ -88,7 +88,7 @@ fn requests(keyspace: &Keyspace, since_ms: u64) -> [Option<Request>; KINDS] {
             kind: CountKind::Keys(ConflictPolicy::Siblings),
         }),
         Some(ShardRequest::WriteCheck { keyspace, shard }.into()),
-        (policy.mode == Mode::Snapshot).then(|| {
+        (policy.mode == Mode::Snapshot && policy.zones.len() > 1).then(|| {
             ShardRequest::Mirrors {
                 keyspace,
                 request: MirrorRequest::Status,
