@@ -285,9 +285,10 @@ impl Model<'_> {
             .filter(|pop| pop.is_pop())
             .filter_map(|pop| Some((pop, &pop.returned.as_ref()?.first()?.value)));
         for (pop, value) in popped {
-            // What a pop has seen in one of its runs says nothing about the run that answered.
-            let Some(push) = push_of(value).filter(|_| !self.may_run_twice(pop)) else {
-                continue;
+            let Some(push) = push_of(value) else { continue };
+            // If the pop ran twice, the recorded visibility may belong to the run that did not return `value`.
+            let is_repeat = |other: &MemberUpdate| {
+                other.has_popped(value) && has_seen(pop, other) && !self.may_run_twice(pop)
             };
             if remaining
                 .iter()
@@ -296,10 +297,7 @@ impl Model<'_> {
                 return Err(format!(
                     "{value:?} was popped, but it or an earlier element remains"
                 ));
-            } else if self
-                .all()
-                .any(|other| other.has_popped(value) && has_seen(pop, other))
-            {
+            } else if self.all().any(is_repeat) {
                 return Err(format!("{value:?} was handed out twice"));
             }
         }
