@@ -28,7 +28,7 @@ pub struct Experiment {
     pub has_power_loss: bool,
     /// The ordinary clients. There are none beside a `workload`.
     pub load: ExperimentLoad,
-    /// The named workload, with what it checks and needs.
+    /// The named workload, with its guarantee and requirements.
     pub workload: Option<(NamedWorkload, Profile)>,
     /// The number of acknowledged writes before which the run does not end.
     pub writes_min: u64,

@@ -7,7 +7,7 @@ use super::topology::ClusterTopology;
 pub struct Fault {
     /// The start time, relative to the start of the load. With `after`, the earliest start time.
     pub at_ms: u64,
-    /// What the fault waits for after the previous one has ended, if it has no fixed start time.
+    /// The pause after the previous fault, if this one has no fixed start time.
     pub after: Option<Wait>,
     /// The duration, or 0 for an instantaneous fault.
     pub for_ms: u64,

@@ -51,7 +51,7 @@ pub struct KeyspaceRun {
     pub settings: String,
     /// A human-readable description of the client workload.
     pub load: String,
-    /// What the clients of a named workload did.
+    /// A summary of a named workload's operations.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub workload: Option<String>,
     /// The duration of the load and the fault schedule.

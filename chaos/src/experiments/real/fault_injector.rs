@@ -28,7 +28,7 @@ pub(super) struct InjectedFaults {
     pub(super) begin_ns: u64,
     /// Starts when the first fault has taken effect, so that earlier operations do not count as evidence.
     pub(super) period: FaultPeriod,
-    /// What has ended the schedule early.
+    /// The error that ended the schedule early.
     pub(super) error: Option<String>,
 }
 
@@ -155,7 +155,7 @@ impl<S: ClusterBackend> FaultInjector<'_, S> {
         Ok(())
     }
 
-    /// Tells the workload about a change of the mode.
+    /// Notifies the workload of a change of the mode.
     fn announce(&self, kind: &FaultType, is_finished: bool) {
         if let FaultType::ChangeMode(mode) = *kind {
             let at = Instant::now().into_std();

@@ -1,4 +1,4 @@
-//! The limits and errors of the runner's waits for the cluster.
+//! The timeout and the poll interval with which the runner waits for the cluster.
 
 use std::time::Duration;
 

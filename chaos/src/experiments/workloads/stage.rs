@@ -1,4 +1,4 @@
-//! What a workload sees of its experiment: the cluster, the clock, and the progress of the run.
+//! The environment of a workload: the cluster, the clock, and the progress of the run.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -49,7 +49,7 @@ pub struct ModeEvent {
     pub is_finished: bool,
 }
 
-/// What the runner and the workload tell each other.
+/// The state that the runner and the workload share.
 #[derive(Default)]
 pub struct Signals {
     /// Set when the workload is ready for the faults.

@@ -17,14 +17,14 @@ pub type WorkloadRun<'a> = Pin<Box<dyn Future<Output = Result<Findings, String>>
 
 /// Clients that test one guarantee on real nodes, with their checker.
 pub trait Workload: Debug + Send + Sync {
-    /// Returns what the workload checks and needs, or why its settings are invalid.
+    /// Returns the workload's guarantee and requirements. Fails if its settings are invalid.
     fn profile(&self) -> Result<Profile, String>;
 
     /// Prepares the data, calls [`Stage::begin`], runs the clients until the stage stops, and checks their results.
     fn run<'a>(&'a self, stage: &'a Stage) -> WorkloadRun<'a>;
 }
 
-/// What a workload checks, and what it needs from its experiment.
+/// A workload's guarantee, and its requirements for the experiment.
 #[derive(Clone, Copy, Debug)]
 pub struct Profile {
     /// The guarantee that it checks.
@@ -51,7 +51,7 @@ impl Profile {
 /// The result of a workload's checks.
 #[derive(Debug, Default)]
 pub struct Findings {
-    /// One line on what the clients did.
+    /// A one-line summary of the clients' operations.
     pub summary: String,
     /// One message for each violation.
     pub violations: Vec<String>,

@@ -1,5 +1,5 @@
 //! Checks that a mirror never returns a mixture of two snapshots. All mirrors are scanned completely in a loop, whenever their nodes
-//! respond. The workload also tells the runner when the first mirror is receiving a snapshot, so that a fault can strike then.
+//! respond. The workload also notifies the runner when the first mirror is receiving a snapshot, so that a fault can strike then.
 //!
 //! Two kinds of writers make a mixture of snapshots detectable:
 //! * A *chain* writer writes one number to each of its keys in order, one key at a time, and then
