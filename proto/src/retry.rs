@@ -15,6 +15,10 @@ const CONFLICT: &str = "CONFLICT";
 /// keyspace's zones. The shard is then probably electing a leader, and a retry will succeed soon.
 pub const MAJORITY_REACHABLE: &str = "majority_reachable";
 
+/// The metadata key of an `INVALID_ARGUMENT` error from a zone that does not store the keyspace. Such an error describes
+/// only the attempt, because the zone may have left the keyspace since an earlier one.
+pub const ZONE_NOT_SERVED: &str = "zone_not_served";
+
 /// The reasons of rejections that may precede the lookup of the op id.
 const ATTEMPT_REASONS: [&str; 20] = [
     "CERTIFICATE_REQUIRED",

@@ -39,7 +39,11 @@ impl Client {
             Ok(outcome) if outcome.repeated => Err(Error::already_applied(op_id)),
             Ok(_) => Ok(()),
             // A node of the previous release recognizes a repeat only at its commit.
-            Err(error) if error.reason() == reason::INVALID_ARGUMENT => Ok(()),
+            Err(error)
+                if error.reason() == reason::INVALID_ARGUMENT && !error.is_zone_not_served() =>
+            {
+                Ok(())
+            }
             Err(error) => Err(error),
         }
     }

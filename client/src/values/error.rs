@@ -305,7 +305,8 @@ impl Error {
         let reason = self.reason();
         if self.0.effect == Effect::None
             && ([reason::UNREACHABLE, reason::TRANSPORT, reason::TXN_TOO_OLD].contains(&reason)
-                || meridian_proto::retry::describes_only_attempt(reason))
+                || meridian_proto::retry::describes_only_attempt(reason)
+                || self.is_zone_not_served())
         {
             self.0.message.push_str(
                 "; this attempt had no effect, but an earlier one with its op id may have",
@@ -313,6 +314,12 @@ impl Error {
             (self.0.effect, self.0.is_retry_rejected) = (Effect::Unknown, true);
         }
         self
+    }
+
+    /// Returns whether the error comes from a zone that does not store the keyspace.
+    pub(crate) fn is_zone_not_served(&self) -> bool {
+        self.metadata()
+            .contains_key(meridian_proto::retry::ZONE_NOT_SERVED)
     }
 
     /// Returns whether this call has had no effect, although [`Error::effect`] is unknown because of its op id.

@@ -295,6 +295,13 @@ pub enum Error {
         /// The increment.
         by: i64,
     },
+    /// The node's zone does not store the keyspace. The zone may have stored it when an earlier attempt was applied.
+    /// This error is never sent to a peer.
+    #[error("{message}")]
+    ZoneNotServed {
+        /// Names the keyspace's zones.
+        message: String,
+    },
 }
 
 /// Formats a replica's staleness for an error message. Returns an empty string if it is unknown.
@@ -328,7 +335,7 @@ impl Error {
             Self::OutOfBounds { .. } => "OUT_OF_BOUNDS",
             Self::QuotaExceeded { .. } => "QUOTA_EXCEEDED",
             Self::TooLarge { .. } => "TOO_LARGE",
-            Self::InvalidArgument { .. } => "INVALID_ARGUMENT",
+            Self::InvalidArgument { .. } | Self::ZoneNotServed { .. } => "INVALID_ARGUMENT",
             Self::OpIdReused { .. } => "OP_ID_REUSED",
             Self::KeyspaceNotFound => "KEYSPACE_NOT_FOUND",
             Self::KeyspaceExists => "KEYSPACE_EXISTS",
@@ -383,6 +390,7 @@ impl Error {
             | Self::OutOfBounds { .. }
             | Self::TooLarge { .. }
             | Self::InvalidArgument { .. }
+            | Self::ZoneNotServed { .. }
             | Self::OpIdReused { .. }
             | Self::KeyspaceNotFound
             | Self::KeyspaceExists
@@ -424,6 +432,7 @@ impl Error {
                 | Self::KeyspaceMoving
                 | Self::KeyspaceNotFound
                 | Self::NotHomeZone { .. }
+                | Self::ZoneNotServed { .. }
                 | Self::NodesBehind { .. }
                 | Self::LevelUnsupported { .. }
         )
@@ -456,6 +465,7 @@ impl Error {
             | Self::OutOfBounds { .. }
             | Self::TooLarge { .. }
             | Self::InvalidArgument { .. }
+            | Self::ZoneNotServed { .. }
             | Self::OpIdReused { .. }
             | Self::KeyspaceNotFound
             | Self::KeyspaceExists

@@ -280,11 +280,7 @@ impl NodeContext {
         let record = self.catalog.serving_group(keyspace, shard, self.zone());
         record
             .map(|record| record.id)
-            .ok_or_else(|| Error::InvalidArgument {
-                message: self
-                    .catalog
-                    .not_served_message(keyspace, shard, self.zone()),
-            })
+            .ok_or_else(|| self.catalog.not_served_error(keyspace, shard, self.zone()))
     }
 
     /// Returns the number of shards of a keyspace, or 1 if the keyspace is unknown.

@@ -3,7 +3,9 @@
 use std::path::Path;
 use std::time::Duration;
 
-use meridian_client::{Client, ClientBuilder, KeyspaceOptions, LeaseOptions, PartsQuery, reason};
+use meridian_client::{
+    Client, ClientBuilder, Effect, KeyspaceOptions, LeaseOptions, PartsQuery, WriteOptions, reason,
+};
 use meridian_proto::admin::v1 as pb;
 use prost::Message;
 
@@ -114,6 +116,24 @@ async fn pinned_client_in_another_zone_is_told_the_zones_of_the_keyspace() {
     let error = pinned.open("eu").put("key", "1").await.unwrap_err();
     assert_eq!(error.reason(), reason::INVALID_ARGUMENT);
     assert!(error.to_string().contains("b, c"), "{error}");
+    assert_eq!(error.effect(), Effect::None);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn retry_in_a_zone_without_the_keyspace_does_not_deny_the_applied_write() {
+    let (cluster, client) = start().await;
+    let written = client.open("eu").put("key", "1").await.unwrap();
+
+    let pinned = builder(&cluster).stay_in_zone().connect().await.unwrap();
+    let retry = WriteOptions {
+        op_id: written.receipt.op_id,
+        ..WriteOptions::default()
+    };
+    let error = pinned.put("key", "1", &retry).await.unwrap_err();
+    assert_eq!(
+        (error.reason(), error.effect()),
+        (reason::INVALID_ARGUMENT, Effect::Unknown)
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]

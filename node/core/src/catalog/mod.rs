@@ -50,6 +50,7 @@ use crate::catalog::rebuilds::Rebuilds;
 use crate::catalog::wan_settings::WanSettings;
 use crate::catalog::zone_copies::ZoneCopies;
 use crate::catalog::zones::ZoneStates;
+use crate::error::Error;
 use crate::ids::{GroupId, KeyspaceId, NodeId, ReplicaId, ShardId, StoreGeneration};
 
 pub use keyspace_alter::{
@@ -257,13 +258,13 @@ impl Catalog {
             .map(|record| ReplicaId::new(node, record.generation))
     }
 
-    /// Returns an error message that explains why no group in `zone` serves a shard, and lists
-    /// the zones that do.
-    pub fn not_served_message(&self, keyspace: KeyspaceId, shard: ShardId, zone: ZoneId) -> String {
+    /// Returns an error that explains why no group in `zone` serves a shard, and lists the zones that do.
+    pub fn not_served_error(&self, keyspace: KeyspaceId, shard: ShardId, zone: ZoneId) -> Error {
         let zone_names = &self.zones;
         let record = self.keyspaces.get(&keyspace);
         let Some(record) = record.filter(|record| shard.0 < record.shards) else {
-            return format!("the keyspace with id {keyspace} has no shard {}", shard.0);
+            let message = format!("the keyspace with id {keyspace} has no shard {}", shard.0);
+            return Error::InvalidArgument { message };
         };
         let zones = record
             .policy
@@ -271,12 +272,13 @@ impl Catalog {
             .iter()
             .filter_map(|zone| zone_names.get(zone));
         let zones: Vec<&str> = zones.map(String::as_str).collect();
-        format!(
+        let message = format!(
             "zone {} does not store keyspace {}; connect to a node in one of its zones: {}",
             zone_names.get(&zone).map_or("", String::as_str),
             record.name,
             zones.join(", ")
-        )
+        );
+        Error::ZoneNotServed { message }
     }
 }
 

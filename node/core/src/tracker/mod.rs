@@ -139,7 +139,11 @@ impl RequestTracker {
             RequestOrigin::Core => {}
             RequestOrigin::Internal(ticket) => self.internal_responses.push((ticket, result)),
             RequestOrigin::Peer(node, id) => {
-                let result = Box::new(result);
+                // The peer has routed the request by another version of the catalog, so a retry can succeed.
+                let result = Box::new(match result {
+                    Err(Error::ZoneNotServed { .. }) => Err(Error::KeyspaceMoving),
+                    other => other,
+                });
                 let message = PeerMessage::ForwardResponse { id, result };
                 self.out.messages.push((node, message));
             }

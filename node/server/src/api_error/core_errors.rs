@@ -5,6 +5,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use meridian_causal::UpdateError;
 use meridian_core::Error;
 use meridian_core::error::EffectStatus;
+use meridian_proto::retry::ZONE_NOT_SERVED;
 use tonic::Code;
 
 use super::{ApiError, OVERSIZED_RESPONSE, RETRY_AFTER};
@@ -77,6 +78,7 @@ impl ApiError {
                     result.with("field", field.escape_ascii())
                 })
             }
+            Error::ZoneNotServed { .. } => result.with(ZONE_NOT_SERVED, true),
             Error::NotLeader { leader: None }
             | Error::SessionLost
             | Error::NoQuorum
@@ -154,9 +156,10 @@ pub(super) const fn grpc_code(error: &Error) -> Code {
         | Error::DiskFull
         | Error::QuotaExceeded { .. }
         | Error::RateLimited { .. } => Code::ResourceExhausted,
-        Error::TooLarge { .. } | Error::InvalidArgument { .. } | Error::OpIdReused { .. } => {
-            Code::InvalidArgument
-        }
+        Error::TooLarge { .. }
+        | Error::InvalidArgument { .. }
+        | Error::ZoneNotServed { .. }
+        | Error::OpIdReused { .. } => Code::InvalidArgument,
         Error::InvalidUpdate(UpdateError::Absent) | Error::KeyspaceNotFound => Code::NotFound,
         Error::KeyspaceExists => Code::AlreadyExists,
         Error::Corruption { .. } => Code::DataLoss,

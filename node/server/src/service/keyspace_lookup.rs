@@ -23,8 +23,8 @@ pub(super) fn find_scope<'a>(
     let scope = scope.map_err(|error| lookup_error(calls, name, error))?;
 
     if catalog.excludes_zone(scope.keyspace, zone) {
-        let message = catalog.not_served_message(scope.keyspace.id, ShardId(0), zone);
-        return Err(ApiError::from_core(Error::InvalidArgument { message }));
+        let error = catalog.not_served_error(scope.keyspace.id, ShardId(0), zone);
+        return Err(ApiError::from_core(error));
     }
     Ok(scope)
 }

@@ -22,7 +22,6 @@ mod task;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use meridian_core::Error;
 use meridian_core::catalog::users::Permission;
 use meridian_core::catalog::{Catalog, Keyspace};
 use meridian_core::ids::{GroupId, KeyspaceId, ShardId};
@@ -127,8 +126,7 @@ impl KvService {
         let group = |shard: &ShardId| {
             let record = catalog.serving_group(keyspace, *shard, zone);
             let record = record.ok_or_else(|| {
-                let message = catalog.not_served_message(keyspace, *shard, zone);
-                ApiError::from_core(Error::InvalidArgument { message })
+                ApiError::from_core(catalog.not_served_error(keyspace, *shard, zone))
             })?;
             Ok((*shard, record.id))
         };
