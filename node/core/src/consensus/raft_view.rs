@@ -81,6 +81,12 @@ impl<'a> RaftView<'a> {
         progress.map_or(0, |progress| progress.matched)
     }
 
+    /// Whether a follower has asked this leader for a Raft snapshot. It does not campaign until it has one.
+    pub(super) fn has_requested_snapshot(self, replica: ReplicaId) -> bool {
+        let progress = self.raft.prs().get(replica.0);
+        progress.is_some_and(|progress| progress.pending_request_snapshot != raft::INVALID_INDEX)
+    }
+
     pub(super) fn is_voter(self, replica: ReplicaId) -> bool {
         self.log().conf().voters.contains(&replica.0)
     }

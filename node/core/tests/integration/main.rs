@@ -26,6 +26,7 @@ mod expiry_without_majority;
 mod floor;
 mod interrupted_copies;
 mod lag;
+mod leader_transfer;
 mod leases;
 mod log_retention;
 mod lost_op_ids_and_leases;

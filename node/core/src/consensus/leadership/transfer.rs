@@ -30,6 +30,8 @@ pub(in crate::consensus) struct LeaderTransfer {
     drain_ticks: usize,
     /// Ticks until the next attempt to transfer leadership is allowed.
     retry_ticks: usize,
+    /// The voter that the last attempt has chosen. This replica still leads, so that attempt has failed or is in progress.
+    last_target: Option<ReplicaId>,
     /// Whether this replica is being removed from the voters.
     pub(in crate::consensus) is_leaving: bool,
     pub(in crate::consensus) rebalance: Rebalance,
@@ -43,6 +45,7 @@ impl Group {
         self.tick_rebalance(catalog);
         if !self.is_leader() || self.should_lead() {
             (self.transfer.drain_ticks, self.transfer.retry_ticks) = (0, 0);
+            self.transfer.last_target = None;
             return false;
         }
         self.transfer.retry_ticks = self.transfer.retry_ticks.saturating_sub(1);
@@ -62,6 +65,7 @@ impl Group {
             self.record_optional_transfer();
         }
         Mark::LeaderTransfer.reach();
+        self.transfer.last_target = Some(next);
         self.raft.transfer_leader(next.0);
         true
     }
@@ -151,6 +155,11 @@ impl Group {
         if candidates.is_empty() && self.cannot_serve() {
             return self.next_damaged_voter();
         }
+        // A voter can refuse to campaign for a reason that its leader does not see.
+        if candidates.len() > 1 {
+            candidates.retain(|voter| Some(*voter) != self.transfer.last_target);
+        }
+
         let home = self
             .multi_zone
             .as_ref()
@@ -187,13 +196,14 @@ impl Group {
         self.is_eligible(voter.node()) && self.is_up_to_date_peer(voter)
     }
 
-    /// Whether `voter` is another data replica that is responsive and has nearly all of the log, even if
-    /// its node is unfit to lead.
+    /// Whether `voter` is another data replica that is responsive, has nearly all of the log and can apply it,
+    /// even if its node is unfit to lead.
     fn is_up_to_date_peer(&self, voter: ReplicaId) -> bool {
         let matched = self.matched_index(voter);
         let matched_term = self.raft.raft.raft_log.term(matched);
         voter != self.replica
             && !self.view().is_witness_replica(voter)
+            && !self.view().has_requested_snapshot(voter)
             && self.is_responsive(voter)
             && matched >= self.caught_up_index()
             && matched_term.is_ok_and(|term| term == self.term())
