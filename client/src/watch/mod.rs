@@ -246,6 +246,10 @@ impl Watch {
             &mut self.chain,
             self.wants_states,
         )?;
+        if batch.revision != self.revision {
+            // The revision now has the session's effect, which every reconnection would otherwise repeat.
+            self.session = SessionToken::default();
+        }
         if let Some(large) = batch
             .changes
             .iter()

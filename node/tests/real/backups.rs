@@ -2,13 +2,15 @@
 
 use std::fmt::Debug;
 
+use futures::StreamExt as _;
+use meridian_client::{Client, Followed};
 use meridian_proto::admin::v1 as admin;
 use meridian_proto::admin::v1::backups_client::BackupsClient;
 use meridian_proto::kv::v1 as kv;
 use tonic::transport::Channel;
 use tonic::{Response, Status};
 
-use crate::cluster::{Cluster, eventually};
+use crate::cluster::{Cluster, TIMEOUT, eventually};
 
 /// Retries `call` until it succeeds, because a new keyspace is not immediately known to every node.
 pub(crate) async fn retry_call<T: Debug>(
@@ -76,6 +78,21 @@ async fn restore(cluster: &Cluster, versions: &[(&'static str, u32)]) -> admin::
     };
     let ended = retry_call(cluster, async |mut client| client.restore_end(end).await);
     ended.await.keyspace.unwrap()
+}
+
+#[tokio::test]
+async fn follow_confirms_the_conflicts_of_its_scan_if_the_keyspace_has_a_conflict_policy() {
+    let cluster = Cluster::start(&[1], &[]);
+    restore(&cluster, &[("new", 1), ("old", 0)]).await;
+    let builder = Client::builder().endpoints([format!("{}:7400", cluster.nodes[0].ip)]);
+    let client = builder.timeout(TIMEOUT).connect().await.unwrap();
+
+    let items = client.open("monday").follow_states("").take(3).collect();
+    let items: Vec<_> = tokio::time::timeout(TIMEOUT, items).await.unwrap();
+    assert!(
+        matches!(&items[..], [Ok(Followed::Entry(_)), Ok(Followed::Ready), Ok(Followed::State(change))] if change.is_repeat),
+        "{items:?}"
+    );
 }
 
 #[tokio::test]

@@ -53,6 +53,7 @@ enum Stage {
         shard: ShardId,
         from: Bytes,
     },
+    Scanned,
     Following,
 }
 
@@ -125,6 +126,14 @@ impl Consumer {
             Stage::Scanning {
                 keyspace: scanned, ..
             } => scanned != keyspace.id,
+            Stage::Scanned => {
+                self.watcher
+                    .position
+                    .as_mut()?
+                    .correct_scan(catalog, keyspace);
+                self.stage = Stage::Following;
+                false
+            }
             Stage::Following => false,
         };
         if is_scan_due {
@@ -190,7 +199,7 @@ impl Consumer {
                     shard.0 += u16::from(!more);
                     if shard.0 == *shards {
                         port.count("feed-scans");
-                        self.stage = Stage::Following;
+                        self.stage = Stage::Scanned;
                     }
                 }
                 for (key, set) in keys {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
 use meridian_causal::{Incarnation, VersionVector};
 
 use super::watch::low_bits;
@@ -36,6 +37,16 @@ pub enum PositionMismatch {
 }
 
 impl FeedPosition {
+    /// Makes a watcher that has just scanned `keyspace` receive the states of the conflicting keys again, unless the keyspace has
+    /// never had another conflict policy than the default. The scan has used the policy in its node's catalog, which may be stale.
+    pub fn correct_scan(&mut self, catalog: &Catalog, keyspace: &Keyspace) {
+        if catalog.settings(keyspace).conflicts.is_some() {
+            for cursor in self.cursors.values_mut() {
+                cursor.pending.conflicts_from = Some(Bytes::new());
+            }
+        }
+    }
+
     /// Returns the position in the `watched` shards of `keyspace`. The children of a split start at their
     /// parent's cursor.
     pub fn continue_in(

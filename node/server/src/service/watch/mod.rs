@@ -88,6 +88,9 @@ impl KvService {
             for (shard, cursor) in &mut position.cursors {
                 cursor.pending.exposed.join(&session.for_shard(shard.0));
             }
+            if request.states {
+                position.correct_scan(&catalog, scope.keyspace);
+            }
         }
 
         let (sender, receiver) = queue::bounded(WATCH_MESSAGES_MAX, WATCH_TIMEOUT, account);
