@@ -10,10 +10,12 @@
 //! entry. An entry that survives the crash did happen, although the core never reported it (see
 //! `take_recovered`).
 
-use std::collections::{BTreeMap, BTreeSet};
+mod core_turns;
+mod ids;
+
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use az::SaturatingAs;
 use meridian_causal::ZoneId;
 use meridian_core::api::disk_speed::DiskSpeed;
 use meridian_core::api::inputs_outputs::{Observation, ReleasedRead};
@@ -24,9 +26,9 @@ use meridian_core::api::request::ReadResult;
 use meridian_core::catalog::feature_level::{FeatureLevel, VersionAnnouncement};
 use meridian_core::catalog::users::Users;
 use meridian_core::catalog::{Catalog, NodeRecord, Sharding};
-use meridian_core::config::{ClusterSeed, CoreConfig, NodeSeed, TimingConfig, ZoneSeed};
+use meridian_core::config::{CoreConfig, NodeSeed, TimingConfig};
 use meridian_core::ids::{KeyspaceId, NodeId, ShardId};
-use meridian_core::{Core, Error, Input, Outputs, TurnBatch};
+use meridian_core::{Core, Error, Input, TurnBatch};
 use meridian_storage::{Durability, Engine};
 use rand::Rng;
 use rand::rngs::SmallRng;
@@ -36,28 +38,16 @@ use crate::disk::SimDisk;
 use crate::hardware_clock::NodeClock;
 use crate::rng::{RandomDraws, RngStreams};
 use crate::round_gets::RoundGets;
-use crate::scenario::{DiskProfile, Scenario, Topology};
+use crate::scenario::{DiskProfile, Scenario};
 use crate::violation::{CheckerResult, Violation};
+pub use core_turns::NextCoreStep;
+pub use ids::{cluster_seed, next_node_id, node_id, node_index, zone_id};
 
 /// The smallest page of a Raft snapshot after the faults have been healed.
 const HEALED_PAGE_BYTES_MIN: usize = 4_096;
 
 /// How long the cluster waits after its last node is upgraded before it raises the feature level.
 const UPGRADE_WAIT_MS: u64 = 2_000;
-
-/// The next step that the simulator must take for a core after running it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum NextCoreStep {
-    /// The core has no work until its next input.
-    Idle,
-    /// The core must be driven again immediately.
-    Continue,
-    /// The core started a synced write, and must be called when the write completes after this many
-    /// nanoseconds.
-    Write(u64),
-    /// The core must be stopped because its store failed.
-    Stop,
-}
 
 /// One of a node's cores, with its queued inputs and its disk write in progress.
 struct RunningCore {
@@ -127,57 +117,6 @@ pub struct SimNode {
     disk_rng: SmallRng,
     crash_rng: SmallRng,
     entropy_rng: SmallRng,
-}
-
-/// Returns the contents of the cluster file (the initial list of zones and nodes) for `topology`.
-/// It omits the nodes in `absent`, which are not members yet.
-pub fn cluster_seed(topology: Topology, absent: &BTreeSet<usize>) -> ClusterSeed {
-    let zones = (1..=topology.zones).map(|zone| ZoneSeed {
-        id: ZoneId(zone),
-        name: format!("zone-{zone}"),
-        is_witness: false,
-    });
-    let present = (0..topology.nodes()).filter(|node| !absent.contains(node));
-    let nodes = present.map(|node| NodeSeed {
-        id: node_id(node),
-        name: format!("n{}", node + 1),
-        zone: zone_id(topology.zone_of(node)),
-        addr: format!("n{}:1", node + 1),
-        peer_addr: format!("n{}:2", node + 1),
-    });
-    ClusterSeed {
-        cluster: "simulated".to_string(),
-        zones: zones.collect(),
-        nodes: nodes.collect(),
-    }
-}
-
-/// Returns the initial id of the node with the given index.
-pub fn node_id(node: usize) -> NodeId {
-    NodeId(node.saturating_as::<u64>().saturating_add(1))
-}
-
-/// The difference between successive ids of one machine. A machine gets a new id each time it
-/// rejoins the cluster.
-const NODE_ID_STRIDE: u64 = 1_000;
-
-/// Returns the index of the machine that has the node id `id`.
-pub fn node_index(id: NodeId) -> usize {
-    (id.0.saturating_sub(1) % NODE_ID_STRIDE).saturating_as::<usize>()
-}
-
-/// Returns the next id for the machine with index `node`. `last` is the greatest id assigned so
-/// far.
-pub fn next_node_id(node: usize, last: NodeId) -> NodeId {
-    let first = node_id(node).0;
-    let ids = (first..).step_by(usize::try_from(NODE_ID_STRIDE).unwrap_or(1));
-    let next = ids.into_iter().find(|id| *id > last.0);
-    NodeId(next.unwrap_or(u64::MAX))
-}
-
-/// Returns the id of the zone with the given zero-based index.
-pub fn zone_id(zone: usize) -> ZoneId {
-    ZoneId((zone + 1).saturating_as::<u16>())
 }
 
 impl SimNode {
@@ -512,149 +451,6 @@ impl SimNode {
     pub fn has_failed(&self) -> bool {
         self.disk.engine().view().is_err()
     }
-
-    /// Queues an input for a core. Returns true if the core can handle it immediately.
-    pub fn push(&mut self, core: usize, input: Input) -> bool {
-        let Some(slot) = self.slots.get_mut(core) else {
-            return false;
-        };
-        slot.inbox.push(input);
-        slot.pending_write.is_none()
-    }
-
-    /// Returns the delay after which an idle core must be driven even if it receives no input. Each
-    /// wakeup is returned only once.
-    pub fn wake_after_ns(&mut self, core: usize, virtual_ns: u64) -> Option<u64> {
-        let now = self.clock.now(virtual_ns);
-        let is_idle = |slot: &&mut RunningCore| !slot.has_wakeup && slot.pending_write.is_none();
-        let slot = self.slots.get_mut(core).filter(is_idle)?;
-        let at_ns = slot.core.next_wakeup_ns()?;
-        slot.has_wakeup = true;
-        Some(at_ns.saturating_sub(now.mono_ns).max(1))
-    }
-
-    /// Records that the wakeup returned by `wake_after_ns` has fired.
-    pub fn on_wakeup(&mut self, core: usize) {
-        if let Some(slot) = self.slots.get_mut(core) {
-            slot.has_wakeup = false;
-        }
-    }
-
-    /// Advances a core by one step: passes it any queued inputs, and then writes or starts to sync
-    /// the batch that it produces.
-    pub fn advance(&mut self, core: usize, virtual_ns: u64, out: &mut Outputs) -> NextCoreStep {
-        let now = self.clock.now(virtual_ns);
-        let Some(slot) = self.slots.get_mut(core) else {
-            return NextCoreStep::Idle;
-        };
-        if slot.pending_write.is_some() {
-            return NextCoreStep::Idle;
-        }
-        if !slot.in_turn {
-            slot.core.set_clock_bounds(self.clock.bounds(virtual_ns));
-            slot.core.set_op_id_stamp(self.clock.stamp_ms(virtual_ns));
-            for input in std::mem::take(&mut slot.gets.unserved) {
-                slot.core.step(now, input, out);
-            }
-            for input in slot.inbox.drain(..) {
-                let input = if self.has_get_rounds {
-                    slot.gets.convert(input)
-                } else {
-                    input
-                };
-                slot.core.step(now, input, out);
-            }
-            slot.in_turn = true;
-        }
-        let before = out.observations.len();
-        let turn = slot.core.turn(now, out);
-        slot.gets.collect(out);
-        let Some(turn) = turn else {
-            if slot.core.is_poisoned() {
-                // Nothing from this turn is written or sent.
-                out.observations.truncate(before);
-                out.messages.clear();
-                return NextCoreStep::Stop;
-            }
-            slot.in_turn = false;
-            return if slot.inbox.is_empty() && slot.gets.unserved.is_empty() {
-                NextCoreStep::Idle
-            } else {
-                NextCoreStep::Continue
-            };
-        };
-        match turn.durability {
-            Durability::Synced => {
-                let applied = out.observations.split_off(before);
-                slot.pending_write = Some(PendingSyncedWrite { turn, applied });
-                NextCoreStep::Write(self.draw_sync_ns())
-            }
-            Durability::Buffered => self.write(core, virtual_ns, turn, Vec::new(), out),
-        }
-    }
-
-    /// Completes the synced write that a core has in progress.
-    pub fn finish_write(
-        &mut self,
-        core: usize,
-        virtual_ns: u64,
-        out: &mut Outputs,
-    ) -> NextCoreStep {
-        let Some(PendingSyncedWrite { turn, applied }) = self
-            .slots
-            .get_mut(core)
-            .and_then(|slot| slot.pending_write.take())
-        else {
-            return NextCoreStep::Idle;
-        };
-        self.write(core, virtual_ns, turn, applied, out)
-    }
-
-    fn write(
-        &mut self,
-        core: usize,
-        virtual_ns: u64,
-        turn: TurnBatch,
-        applied: Vec<Observation>,
-        out: &mut Outputs,
-    ) -> NextCoreStep {
-        let now = self.clock.now(virtual_ns);
-        let position = self.disk.position_of(&turn.batch);
-        let result = self.disk.write(&turn.batch, turn.durability);
-        let Some(slot) = self.slots.get_mut(core) else {
-            return NextCoreStep::Idle;
-        };
-        if result.is_err() {
-            slot.core.on_write_failed(now, out);
-            self.record_unconfirmed(position, applied);
-            return NextCoreStep::Stop;
-        }
-        out.observations.extend(applied);
-        slot.core.on_batch_written(now, out);
-        slot.gets.collect(out);
-        self.clock
-            .observe_stamp(virtual_ns, slot.core.max_op_id_stamp_ms());
-        NextCoreStep::Continue
-    }
-
-    /// Returns the mean duration of a synced write, without stalls.
-    pub const fn mean_sync_ns(&self) -> u64 {
-        self.disk_profile
-            .sync_ns_min
-            .midpoint(self.disk_profile.sync_ns_max)
-            * self.disk_slowdown
-    }
-
-    fn draw_sync_ns(&mut self) -> u64 {
-        let mut sync = self
-            .disk_rng
-            .between(self.disk_profile.sync_ns_min, self.disk_profile.sync_ns_max)
-            * self.disk_slowdown;
-        if self.disk_rng.chance(self.disk_profile.stall_rate) {
-            sync += self.disk_rng.between(0, self.disk_profile.stall_ns_max);
-        }
-        sync + std::mem::take(&mut self.stall_ns)
-    }
 }
 
 impl std::fmt::Debug for SimNode {
@@ -672,7 +468,7 @@ mod tests {
     use meridian_core::catalog::Mode;
 
     use super::*;
-    use crate::scenario::{RunOptions, ScenarioToggle};
+    use crate::scenario::{RunOptions, ScenarioToggle, Topology};
 
     /// Returns whether the first of three nodes joins after a disk loss, if `members` remain.
     fn joins_among(members: [usize; 3]) -> bool {
