@@ -369,10 +369,11 @@ fn observe_expiry_checks(
         }
         let set = versions::load_tolerant(context.work, group.into(), &write.key)?;
         let is_new = |dot: Dot| applied.effects.iter().any(|(new, _)| *new == dot);
-        let found = set
-            .siblings()
-            .iter()
-            .filter(|sibling| sibling.is_live() && !is_new(sibling.dot));
+        // A TTL change keeps the version's dot, and may set an expiry time that has already passed.
+        let found = set.siblings().iter().filter(|sibling| {
+            let change = sibling.ttl_change.as_deref();
+            sibling.is_live() && !is_new(change.map_or(sibling.dot, |change| change.dot))
+        });
         context.out.observations.push(Observation::WriteChecked {
             key: write.key.clone(),
             agreed_ms,
