@@ -51,6 +51,8 @@ pub struct DoomedTail {
     node: NodeId,
     /// The length of each segment at that moment.
     lengths: BTreeMap<u32, u64>,
+    /// The value files at that moment.
+    value_files: BTreeSet<u32>,
 }
 
 fn journal_options(injected_bugs: InjectedBugs) -> JournalOptions {
@@ -296,9 +298,29 @@ impl SimDisk {
     /// Returns the tail that begins at the current end of the journal of `node`, if this disk has a journal.
     pub fn begin_tail(&self, node: NodeId) -> Option<DoomedTail> {
         let lengths = self.segments.list().ok()?.into_iter().collect();
-        self.journal
-            .is_active()
-            .then_some(DoomedTail { node, lengths })
+        let value_files = self.value_files()?;
+        self.journal.is_active().then_some(DoomedTail {
+            node,
+            lengths,
+            value_files,
+        })
+    }
+
+    /// Returns whether the disk still has every value that the store would need after the loss of `tail`.
+    pub fn has_values_before(&self, tail: &DoomedTail) -> bool {
+        self.value_files()
+            .is_some_and(|files| files.is_superset(&tail.value_files))
+    }
+
+    fn value_files(&self) -> Option<BTreeSet<u32>> {
+        Some(
+            self.files
+                .list()
+                .ok()?
+                .into_iter()
+                .map(|(number, _)| number)
+                .collect(),
+        )
     }
 
     /// Makes the next crash replace `tail` with zeros.

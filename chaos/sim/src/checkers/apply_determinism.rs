@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use meridian_causal::ZoneId;
 use meridian_core::ids::GroupId;
 
 use crate::violation::{CheckerResult, Violation};
@@ -27,6 +28,11 @@ pub(super) struct ApplyChecker {
 }
 
 impl ApplyChecker {
+    /// Forgets the entries of the groups that have all their replicas in `zone`.
+    pub(super) fn forget_logs(&mut self, zone: ZoneId) {
+        self.writes.retain(|entry, _| entry.group.zone != zone);
+    }
+
     pub(super) fn check_applied(
         &mut self,
         now: u64,

@@ -31,10 +31,32 @@ pub(super) struct CutHistory {
     /// For each snapshot (view id) and shard, the log indexes at which the shard took the snapshot.
     /// There are several if the shard took the same snapshot again.
     pins: BTreeMap<(u64, ShardId), BTreeSet<(GroupId, u64)>>,
+    /// The states of each rolled-back group before its rollback, and the snapshots that had been taken by then.
+    discarded: BTreeMap<GroupId, (BTreeMap<Bytes, KeyHistory>, BTreeSet<u64>)>,
+    /// The rolled-back groups that have not yet shown at which log index they resume.
+    resuming: BTreeSet<GroupId>,
 }
 
 impl CutHistory {
+    /// Records that the groups of `zone` return to an earlier log index.
+    pub(super) fn record_rollback(&mut self, zone: ZoneId) {
+        let views: BTreeSet<u64> = self.pins.keys().map(|(view, _)| *view).collect();
+        for (group, keys) in self.stored.iter().filter(|(group, _)| group.zone == zone) {
+            self.discarded.insert(*group, (keys.clone(), views.clone()));
+            self.resuming.insert(*group);
+        }
+    }
+
     pub(super) fn observe(&mut self, observation: &Observation) {
+        if let Observation::Stored { group, index, .. } | Observation::Applied { group, index, .. } =
+            observation
+            && self.resuming.remove(group)
+        {
+            for history in self.stored.entry(*group).or_default().values_mut() {
+                history.retain(|written, _| written < index);
+            }
+        }
+
         match observation {
             Observation::Stored {
                 group,
@@ -139,7 +161,10 @@ impl CutHistory {
         let pins = self.pins.get(&(view, shard)).into_iter().flatten();
         let keyspace_pins = pins.filter(|(group, _)| group.keyspace == keyspace);
         for (group, index) in keyspace_pins {
-            let keys = self.stored.get(group).unwrap_or(&no_keys);
+            let keys = match self.discarded.get(group) {
+                Some((keys, views)) if views.contains(&view) => keys,
+                Some(_) | None => self.stored.get(group).unwrap_or(&no_keys),
+            };
             // A match at any one of the indexes is enough.
             let mismatch = check(GroupStateAtIndex {
                 keys,

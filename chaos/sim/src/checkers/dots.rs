@@ -9,7 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use meridian_causal::{Dot, Incarnation, OpId};
+use meridian_causal::{Dot, Incarnation, OpId, ZoneId};
 use meridian_core::ids::{GroupId, ShardId};
 
 use crate::violation::{CheckerResult, Violation};
@@ -70,6 +70,21 @@ pub(super) struct DotChecker {
 }
 
 impl DotChecker {
+    /// Forgets the progress of the groups that have all their replicas in `zone`. Their dots stay in use.
+    pub(super) fn forget_logs(&mut self, zone: ZoneId) {
+        for (_, log) in self
+            .groups
+            .iter_mut()
+            .filter(|(group, _)| group.zone == zone)
+        {
+            // Each sequence resumes at an unknown number, as it does after anti-entropy.
+            *log = GroupDotLog {
+                ran_anti_entropy: true,
+                ..GroupDotLog::default()
+            };
+        }
+    }
+
     /// Records that a node has restarted. The node then reports applied log entries again, starting
     /// from the state on its disk.
     pub(super) fn record_restart(&mut self, node: usize) {
@@ -134,6 +149,14 @@ impl DotChecker {
         self.uses.get(&shard_dot).map(|(key, _)| key)
     }
 
+    /// Returns whether zones have applied one operation on `key` more than once, each under its own dot.
+    pub(super) fn has_repeated_operation(&self, key: &Bytes) -> bool {
+        let mut seen = BTreeSet::new();
+        let uses = self.uses.values().filter(|(written, _)| written == key);
+        uses.filter_map(|(_, op_id)| *op_id)
+            .any(|op_id| !seen.insert(op_id))
+    }
+
     fn check_unique(&mut self, now: u64, effect: &ObservedEffect) -> CheckerResult {
         let (key, op_id) = self
             .uses
@@ -180,7 +203,6 @@ impl GroupDotLog {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use meridian_causal::ZoneId;
     use meridian_core::ids::KeyspaceId;
 
     fn observed(index: u64, counter: u64, key: &'static str) -> ObservedEffect {

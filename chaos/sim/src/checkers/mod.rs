@@ -273,6 +273,16 @@ impl RunObserver {
         self.results.record_disk_loss();
     }
 
+    /// Records that `node`, the only one of `zone`, has returned to an earlier state. Its groups will reuse log indexes, but
+    /// must not reuse dots.
+    pub fn record_rollback(&mut self, node: usize, zone: ZoneId) {
+        self.record_disk_loss(node);
+        self.record_zone_wipe(node);
+        self.apply.forget_logs(zone);
+        self.dots.forget_logs(zone);
+        self.cuts.record_rollback(zone);
+    }
+
     /// Returns the zones that accept writes independently and have lost their only disk.
     pub const fn wiped_zones(&self) -> &BTreeSet<usize> {
         &self.wiped_zones
@@ -433,7 +443,11 @@ impl RunObserver {
         }
         if effect.op_id.is_none() {
             let now_ms = now / MS + self.expiry.skipped_ms;
-            self.losers.check_removal(now, now_ms, &effect.key)?;
+            // The delete of one attempt of an operation also removes its other attempts, with the same kind of write.
+            let removal = self.losers.check_removal(now, now_ms, &effect.key);
+            if removal.is_err() && !self.dots.has_repeated_operation(&effect.key) {
+                return removal;
+            }
             self.keys_with_removed_losers.insert(effect.key);
             return Ok(());
         }

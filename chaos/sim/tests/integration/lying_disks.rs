@@ -9,6 +9,8 @@ use meridian_sim::scenario::{RunOptions, Scenario, ScenarioToggle, Topology};
 use meridian_sim::trace::TraceWriter;
 use meridian_sim::world::World;
 
+use crate::situations::expect_survived_among;
+
 const SEEDS: std::ops::Range<u64> = 1..7;
 
 /// Returns a scenario that has no random faults, apart from rare crashes.
@@ -81,6 +83,20 @@ fn replica_that_votes_after_a_lost_tail_is_detected() {
         let mut runs = SEEDS.map(|seed| lose_tail(seed, Topology::THREE_BY_ONE, Mode::Sync, bugs));
         assert!(runs.any(|run| run.violation.is_some()), "{bugs:?}");
     }
+}
+
+#[test]
+fn sole_replica_that_is_rolled_back_gets_a_new_incarnation_and_loses_no_replicated_write() {
+    let options = RunOptions {
+        topology: Some(Topology::THREE_BY_ONE),
+        features: ScenarioToggle::Always,
+        ..RunOptions::plain(1, 20, Mode::Async)
+    };
+    expect_survived_among(
+        options,
+        |scenario| scenario.sole_disk_loss.is_some(),
+        |stats| stats.tails_lost > 0 && stats.requests.contains("ControlRequest", "Reincarnate"),
+    );
 }
 
 #[test]

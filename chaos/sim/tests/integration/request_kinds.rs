@@ -29,10 +29,6 @@ const ENUMS: [(&str, &str); 5] = [
     ),
 ];
 
-/// A gap in the simulator: a core sends this after a group's only replica has started from an old copy of its store, and no swarm has
-/// that fault. Unit tests of the core cover the quarantine.
-const NEVER_SENT: [(&str, &str); 1] = [("ControlRequest", "Reincarnate")];
-
 fn variants(name: &str, source: &'static str) -> Vec<&'static str> {
     let (_, rest) = source.split_once(&format!("pub enum {name} {{\n")).unwrap();
     let lines = rest.lines().take_while(|line| *line != "}");
@@ -42,7 +38,7 @@ fn variants(name: &str, source: &'static str) -> Vec<&'static str> {
         .collect()
 }
 
-/// Returns the kinds that none of `runs` sends. Stops as soon as only `NEVER_SENT` is left.
+/// Returns the kinds that none of `runs` sends. Stops as soon as none is left.
 fn unsent(runs: impl Iterator<Item = RunOptions>) -> Vec<(&'static str, &'static str)> {
     let kinds = ENUMS.map(|(name, source)| {
         variants(name, source)
@@ -54,7 +50,7 @@ fn unsent(runs: impl Iterator<Item = RunOptions>) -> Vec<(&'static str, &'static
         let report = run(options, TraceWriter::default());
         assert_eq!(report.failure_line(), None);
         unsent.retain(|(name, variant)| !report.stats.requests.contains(name, variant));
-        if unsent == NEVER_SENT {
+        if unsent.is_empty() {
             break;
         }
     }
@@ -62,7 +58,7 @@ fn unsent(runs: impl Iterator<Item = RunOptions>) -> Vec<(&'static str, &'static
 }
 
 #[test]
-fn swarms_send_every_kind_of_request_but_the_known_gap() {
+fn swarms_send_every_kind_of_request() {
     let swarms = [
         (ScenarioKind::Ordinary, Mode::Async),
         (ScenarioKind::Ordinary, Mode::Sync),
@@ -81,7 +77,16 @@ fn swarms_send_every_kind_of_request_but_the_known_gap() {
             features: ScenarioToggle::Always,
             ..RunOptions::plain(seed, 20, mode)
         });
-    assert_eq!(unsent(runs.take(60)), NEVER_SENT);
+    // Only the sole replica of a zone needs a new incarnation after a rollback.
+    let runs = runs.flat_map(|options| {
+        let single_nodes = RunOptions {
+            topology: Some(Topology::THREE_BY_ONE),
+            ..options.clone()
+        };
+        let is_async = options.kind == ScenarioKind::Ordinary && options.mode == Mode::Async;
+        std::iter::once(options).chain(is_async.then_some(single_nodes))
+    });
+    assert_eq!(unsent(runs.take(72)), []);
 }
 
 #[test]

@@ -1,4 +1,5 @@
-//! A fault that wipes the only disk of a zone, after other zones have received its data.
+//! A fault that wipes the only disk of a zone, after other zones have received its data. With the feature `rollbacks`, the
+//! disk instead returns to its state at the start of the fault, so that its groups need new incarnations.
 //!
 //! Before the wipe, the zone's responses to clients are dropped briefly, and then their requests
 //! are dropped. Clients therefore retry writes on the new disk that they had already sent to the
@@ -15,6 +16,7 @@ use meridian_core::store::keys::{ShardMetaKey, ShardPrefix};
 use meridian_core::store::meta::ShardMeta;
 
 use crate::cluster::Cluster;
+use crate::disk::DoomedTail;
 use crate::nemesis::FaultKind;
 use crate::rng::MS;
 use crate::violation::CheckerResult;
@@ -33,6 +35,8 @@ const POLL_NS: u64 = 100 * MS;
 pub(in crate::workloads) struct SoleDiskLoss {
     /// The time by which other zones must have the node's data, or else the fault is abandoned.
     deadline: Option<u64>,
+    /// The data that a rollback loses, and how many times the node had started when it began.
+    tail: Option<(DoomedTail, u64)>,
 }
 
 impl SoleDiskLoss {
@@ -48,6 +52,7 @@ impl SoleDiskLoss {
         let is_up = port.cluster.nodes.is_up(node);
         let (delay_ns, deadline) = match deadline {
             None => {
+                self.tail = begin_tail(port.cluster, node);
                 port.cluster
                     .client_responses
                     .block(node, now + DROP_RESPONSES_NS);
@@ -67,8 +72,7 @@ impl SoleDiskLoss {
                     .faults
                     .entry(FaultKind::WipeZone)
                     .or_default() += 1;
-                port.cluster.remove_disk(node);
-                return;
+                return self.strike(port.cluster, node);
             }
             Some(deadline) => {
                 port.cluster.client_requests.block(node, now + 2 * POLL_NS);
@@ -77,6 +81,29 @@ impl SoleDiskLoss {
         };
         self.deadline = Some(deadline);
         port.wake_after(delay_ns, node);
+    }
+
+    fn strike(&mut self, cluster: &mut Cluster, node: usize) {
+        let machine = cluster.nodes.get_mut(node);
+        // A rollback past the collection of a value file would damage the only copy of its values.
+        let rollback = self
+            .tail
+            .take()
+            .zip(machine)
+            .filter(|((tail, boot), machine)| {
+                machine.boot == *boot && machine.disk.has_values_before(tail)
+            });
+        let Some(((tail, _), machine)) = rollback else {
+            return cluster.remove_disk(node);
+        };
+
+        let zone = machine.zone;
+        machine.disk.doom(tail);
+        cluster.stats.tails_lost += 1;
+        cluster.crash(node, 20 * MS);
+        cluster.losses.wiped.push(node);
+        cluster.losses.node_with_lost_tail = Some(node);
+        cluster.observer.record_rollback(node, zone);
     }
 }
 
@@ -91,6 +118,17 @@ impl Workload for SoleDiskLoss {
         self.lose_only_disk(port, node);
         Ok(())
     }
+}
+
+fn begin_tail(cluster: &Cluster, node: usize) -> Option<(DoomedTail, u64)> {
+    // Below this level, a rolled-back group serves reads before it has caught up.
+    let has_rollbacks = cluster.scenario.has_feature("rollbacks")
+        && cluster.nodes.newest_catalog().level >= FeatureLevel::DISK_FAULTS;
+    let machine = cluster
+        .nodes
+        .get(node)
+        .filter(|machine| has_rollbacks && machine.is_up())?;
+    Some((machine.disk.begin_tail(machine.id)?, machine.boot))
 }
 
 fn is_replicated_elsewhere(cluster: &Cluster, node: usize) -> bool {
