@@ -81,7 +81,7 @@ async fn restore(cluster: &Cluster, versions: &[(&'static str, u32)]) -> admin::
 }
 
 #[tokio::test]
-async fn follow_confirms_the_conflicts_of_its_scan_if_the_keyspace_has_a_conflict_policy() {
+async fn follow_confirms_the_conflicts_of_its_scan_if_the_shard_has_hidden_losers() {
     let cluster = Cluster::start(&[1], &[]);
     restore(&cluster, &[("new", 1), ("old", 0)]).await;
     let builder = Client::builder().endpoints([format!("{}:7400", cluster.nodes[0].ip)]);

@@ -15,6 +15,7 @@ use meridian_core::catalog::conflict_policy::ConflictPolicy;
 use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_core::catalog::{Catalog, Keyspace, Mode};
 use meridian_core::ids::{GroupId, KeyspaceId, ShardId};
+use meridian_core::reads::feed_position::FeedPosition;
 use meridian_core::reads::watch::ChangePosition;
 use rand::rngs::SmallRng;
 
@@ -53,7 +54,6 @@ enum Stage {
         shard: ShardId,
         from: Bytes,
     },
-    Scanned,
     Following,
 }
 
@@ -126,14 +126,6 @@ impl Consumer {
             Stage::Scanning {
                 keyspace: scanned, ..
             } => scanned != keyspace.id,
-            Stage::Scanned => {
-                self.watcher
-                    .position
-                    .as_mut()?
-                    .correct_scan(catalog, keyspace);
-                self.stage = Stage::Following;
-                false
-            }
             Stage::Following => false,
         };
         if is_scan_due {
@@ -199,7 +191,11 @@ impl Consumer {
                     shard.0 += u16::from(!more);
                     if shard.0 == *shards {
                         port.count("feed-scans");
-                        self.stage = Stage::Scanned;
+                        self.stage = Stage::Following;
+                        self.watcher
+                            .position
+                            .iter_mut()
+                            .for_each(FeedPosition::correct_scan);
                     }
                 }
                 for (key, set) in keys {

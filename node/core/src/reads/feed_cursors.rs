@@ -64,6 +64,9 @@ impl PageCursors {
             && after.hides_losers != hides_losers
         {
             pending.conflicts_from = Some(bytes::Bytes::new());
+        } else if after.hides_losers.is_none() && meta.lww_since_ms == 0 {
+            // No scan can have used another policy.
+            pending.conflicts_from = None;
         }
 
         let cursors = Self {

@@ -37,13 +37,12 @@ pub enum PositionMismatch {
 }
 
 impl FeedPosition {
-    /// Makes a watcher that has just scanned `keyspace` receive the states of the conflicting keys again, unless the keyspace has
-    /// never had another conflict policy than the default. The scan has used the policy in its node's catalog, which may be stale.
-    pub fn correct_scan(&mut self, catalog: &Catalog, keyspace: &Keyspace) {
-        if catalog.settings(keyspace).conflicts.is_some() {
-            for cursor in self.cursors.values_mut() {
-                cursor.pending.conflicts_from = Some(Bytes::new());
-            }
+    /// Makes a watcher that has just scanned the keyspace receive the states of the conflicting keys again, from each shard
+    /// that has ever hidden losers. The scan has used the conflict policy in its node's catalog, which may be stale.
+    pub fn correct_scan(&mut self) {
+        for cursor in self.cursors.values_mut() {
+            cursor.hides_losers = cursor.hides_losers.filter(|hides| *hides);
+            cursor.pending.conflicts_from = Some(Bytes::new());
         }
     }
 

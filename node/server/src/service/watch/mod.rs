@@ -89,7 +89,7 @@ impl KvService {
                 cursor.pending.exposed.join(&session.for_shard(shard.0));
             }
             if request.states {
-                position.correct_scan(&catalog, scope.keyspace);
+                position.correct_scan();
             }
         }
 
