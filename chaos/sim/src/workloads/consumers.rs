@@ -191,11 +191,7 @@ impl Consumer {
                     shard.0 += u16::from(!more);
                     if shard.0 == *shards {
                         port.count("feed-scans");
-                        self.stage = Stage::Following;
-                        self.watcher
-                            .position
-                            .iter_mut()
-                            .for_each(FeedPosition::correct_scan);
+                        self.end_scan();
                     }
                 }
                 for (key, set) in keys {
@@ -257,6 +253,14 @@ impl Consumer {
             (Pending::Changes { .. } | Pending::Scan { .. }, _) => return Ok(false),
         }
         Ok(true)
+    }
+
+    fn end_scan(&mut self) {
+        self.stage = Stage::Following;
+        self.watcher
+            .position
+            .iter_mut()
+            .for_each(FeedPosition::correct_scan);
     }
 
     /// Returns whether every shard has had nothing new for the consumer since `since_ns`.
