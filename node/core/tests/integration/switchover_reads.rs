@@ -1,10 +1,14 @@
 //! Tests that a replica serves no local read of a successor keyspace until it knows that it has all
 //! the copied data.
 
+use meridian_causal::{Incarnation, ZoneId};
+use meridian_core::Error;
 use meridian_core::api::peer_message::PeerMessage;
-use meridian_core::api::request::{AlterAction, Query, Read, ReadLevel};
+use meridian_core::api::read_levels::{OnReplicaBehind, ShardSession};
+use meridian_core::api::request::{AlterAction, Query, Read, ReadLevel, Request};
 use meridian_core::catalog::{Mode, Policy};
 use meridian_core::ids::{GroupId, ShardId};
+use raft::eraftpb::MessageType;
 
 use crate::alter::{change_to, request_alter};
 use crate::slow_copies::{resume, with_keys, with_policy_and_keys};
@@ -69,4 +73,46 @@ fn leader_that_may_be_deposed_serves_no_read_after_the_switchover() {
 
     resume(&mut world);
     assert_eq!(world.get(leader, "k0", ReadLevel::Eventual).unwrap(), ["v"]);
+}
+
+#[test]
+fn new_leader_of_a_successor_serves_no_read_that_is_older_than_its_session() {
+    let mut world = with_keys(1, 1);
+    let old = world.keyspace(0);
+    // The successor's group can elect a leader after the switchover, but commits nothing.
+    world.script.delay_if = Some(|nodes, envelope| {
+        let catalog = nodes[envelope.from].core.as_ref().unwrap().catalog();
+        catalog.keyspace_named("default").unwrap().policy.mode == Mode::Sync
+            && matches!(&envelope.message, PeerMessage::Raft { group, message }
+                if *group != GroupId::CONTROL && message.get_msg_type() == MessageType::MsgAppend)
+    });
+    request_alter(&mut world, change_to(Mode::Sync)).unwrap();
+    assert!((0..300).any(|_| {
+        world.run(100);
+        (0..3).all(|node| world.keyspace(node) != old)
+    }));
+    let keyspace = world.keyspace(0);
+    let first = world.leader(0, keyspace, ShardId(0)).unwrap();
+    world.restart(first);
+    world.run(5_000);
+    let leader = world.leader(0, keyspace, ShardId(0)).unwrap();
+
+    let session = ShardSession {
+        after: [(Incarnation::new(ZoneId(1), 7), 1)].into_iter().collect(),
+        on_behind: OnReplicaBehind::Wait,
+    };
+    let read = Read {
+        keyspace,
+        level: ReadLevel::Eventual,
+        query: Query::Get { key: "k0".into() },
+        session: Some(Box::new(session)),
+    };
+    let id = world.send(leader, Request::from(read));
+    resume(&mut world);
+
+    let response = world.await_response(id, 60_000);
+    assert!(
+        matches!(response, Some(Err(Error::Stale { .. }))),
+        "{response:?}"
+    );
 }

@@ -34,7 +34,8 @@ impl Core {
         let Some(session) = read.session.clone() else {
             return Some(read);
         };
-        let Some(shard) = replica.group.complete_shard() else {
+        // A leader that has not applied its fill yet serves the read later, without another check.
+        let Some(shard) = replica.group.shard() else {
             return Some(read);
         };
         if node.has_session_writes(shard, Some(&session)) {
