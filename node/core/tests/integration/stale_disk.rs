@@ -8,8 +8,12 @@ use meridian_core::Error;
 use meridian_core::api::request::ReadLevel;
 use meridian_core::api::store_validity::{StoreRejection, StoreValidity};
 use meridian_core::catalog::{Mode, Policy};
-use meridian_storage::MemoryEngine;
+use meridian_core::ids::{GroupId, KeyspaceId, ShardId};
+use meridian_core::salvage;
+use meridian_core::store::keys::ShardMetaKey;
+use meridian_storage::{Batch, Durability, Engine, JournalLoss, MemoryEngine};
 
+use crate::cores::node_id;
 use crate::three_zones::{SimulatedZones, TICK_MS};
 
 const REJECTED: StoreValidity = StoreValidity::Rejected(StoreRejection::Replaced);
@@ -154,8 +158,8 @@ fn nodes_that_restart_together_validate_each_others_stores() {
     assert_eq!(store_validity(&world), StoreValidity::Valid);
 }
 
-#[test]
-fn rolled_back_sync_replica_catches_up_without_further_writes() {
+/// Starts a follower from an old copy of its store, to which `damage` has been applied.
+fn expect_catch_up_after_rollback(damage: impl FnOnce(&MemoryEngine)) {
     let policy = Policy {
         mode: Mode::Sync,
         home: Some(ZoneId(1)),
@@ -171,8 +175,44 @@ fn rolled_back_sync_replica_catches_up_without_further_writes() {
     let old = world.nodes[2].engine.durable_copy();
     write(&mut world, "since");
 
+    damage(&old);
     world.replace_disk(2, old);
     world.run(20_000);
 
     assert_eq!(world.converged_values("k"), ["since"]);
+}
+
+#[test]
+fn rolled_back_sync_replica_catches_up_without_further_writes() {
+    expect_catch_up_after_rollback(|_| {});
+}
+
+#[test]
+fn rolled_back_replica_that_needs_a_snapshot_gets_one() {
+    expect_catch_up_after_rollback(|store| {
+        // A replica that misses a staged page needs a snapshot.
+        let group = GroupId {
+            keyspace: KeyspaceId::DEFAULT,
+            shard: ShardId(0),
+            zone: ZoneId::GLOBAL,
+            epoch: 0,
+        };
+        let mut meta = ShardMetaKey::load_latest(store, group.into())
+            .unwrap()
+            .unwrap();
+        meta.staged.pages = 1;
+        let mut batch = Batch::new();
+        batch.put(
+            ShardMetaKey::encode(group),
+            ShardMetaKey::encode_record(&meta),
+        );
+        store.write(&batch, Durability::Synced).unwrap();
+
+        let loss = JournalLoss {
+            is_rolled_back: true,
+            has_stream_gaps: true,
+            ..JournalLoss::default()
+        };
+        salvage::prepare(store, node_id(2), &loss, false).unwrap();
+    });
 }

@@ -2,7 +2,8 @@
 //!
 //! Raft never lowers its record of a follower's log, so it would not send those entries again, and would
 //! count the follower as up to date. Such a follower cannot accept the commit index of a heartbeat. The
-//! leader sees that in the responses, and then finds the end of the follower's log again.
+//! leader sees that in the responses, and then finds the end of the follower's log again. A follower that
+//! also needs a snapshot responds only with requests for one, which Raft would discard as outdated.
 //!
 //! Invariant: the leader only ever underestimates a follower's log, so a false alarm costs one probe.
 
@@ -51,15 +52,13 @@ impl StalledCommits {
 }
 
 impl Group {
-    /// Probes the log of the sender of a heartbeat response again, if its commit index has been stuck for
+    /// Probes the log of the sender of a response to a heartbeat again, if its commit index has been stuck for
     /// an election timeout.
     pub(in crate::consensus) fn detect_lost_entries(&mut self, response: &Message) {
-        if response.get_msg_type() != MessageType::MsgHeartbeatResponse
-            || response.term != self.term()
-            || !self.is_leader()
-        {
+        let is_current = response.term == self.term() && self.is_leader();
+        let Some(commit) = reported_commit(response).filter(|_| is_current) else {
             return;
-        }
+        };
 
         let (follower, log) = (ReplicaId(response.from), &self.raft.raft.raft_log);
         let (committed, last) = (log.committed, log.last_index());
@@ -68,20 +67,25 @@ impl Group {
             return;
         };
         let expected = progress.matched.min(committed);
-        if self
-            .stalled_commits
-            .record(follower, response.commit, expected)
-            < self.election_ticks
-        {
+        if self.stalled_commits.record(follower, commit, expected) < self.election_ticks {
             return;
         }
 
-        (progress.matched, progress.committed_index) = (response.commit, response.commit);
+        (progress.matched, progress.committed_index) = (commit, commit);
         Mark::LostEntriesProbed.reach();
         progress.become_probe();
         progress.next_idx = last.saturating_add(1);
         self.fast_path.forget_copy(follower);
     }
+}
+
+/// Returns the commit index of a follower, if `message` is one of its responses to a heartbeat.
+fn reported_commit(message: &Message) -> Option<u64> {
+    let kind = message.get_msg_type();
+    if kind == MessageType::MsgAppendResponse && message.request_snapshot != raft::INVALID_INDEX {
+        return Some(message.index);
+    }
+    (kind == MessageType::MsgHeartbeatResponse).then_some(message.commit)
 }
 
 #[cfg(test)]
