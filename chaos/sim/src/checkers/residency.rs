@@ -39,7 +39,8 @@ pub fn check_foreign_message(now: u64, node: usize, message: &PeerMessage) -> Ch
 /// Checks the keys on the disk of `node`, outside the keyspace's zones.
 pub fn check_foreign_disk(now: u64, node: usize, disk: &dyn Read) -> CheckerResult {
     let mut is_found = false;
-    let scanned = disk.scan(&[], &[u8::MAX], &mut |key, _| {
+    // Another fault may have damaged values, which this check does not need.
+    let scanned = disk.scan_partial(&[], &[u8::MAX], &mut |key, _, _| {
         is_found |= key
             .windows(RESIDENT_DATA.len())
             .any(|part| part == RESIDENT_DATA.as_bytes());
