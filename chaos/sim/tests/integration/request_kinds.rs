@@ -81,7 +81,7 @@ fn swarms_send_every_kind_of_request() {
     let runs = runs.flat_map(|options| {
         let single_nodes = RunOptions {
             topology: Some(Topology::THREE_BY_ONE),
-            ..options.clone()
+            ..options
         };
         let is_async = options.kind == ScenarioKind::Ordinary && options.mode == Mode::Async;
         std::iter::once(options).chain(is_async.then_some(single_nodes))
