@@ -174,6 +174,11 @@ pub trait Engine: Read + Send + Sync + 'static {
     /// Allows the engine to log its writes in a journal, a format that earlier releases cannot read.
     fn enable_journal(&self) {}
 
+    /// Returns whether open views keep deleted data in the files, although a purge is due.
+    fn is_purge_delayed(&self) -> bool {
+        false
+    }
+
     /// Returns the records that are known to refer to a damaged value. A record leaves the list
     /// shortly after it is replaced or deleted.
     ///

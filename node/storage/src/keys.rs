@@ -9,6 +9,9 @@ pub const LOG_FAMILY_FIRST: u8 = 0x80;
 /// stored key begins with this many `0xff` bytes.
 const OPEN_END_LEN: usize = 16;
 
+/// A range of keys. The start is inclusive and the end is exclusive.
+pub type KeyRange = (Vec<u8>, Vec<u8>);
+
 /// Returns the exclusive upper bound of the keys that begin with `prefix`, so that
 /// `[prefix, prefix_end(prefix))` contains exactly those keys.
 ///

@@ -55,10 +55,13 @@ pub use file_backend::FileBackend;
 pub use journal::{
     InjectedJournalBugs, JournalEngine, JournalLoss, JournalOptions, MarkFile, Tables,
 };
-pub use keys::{LOG_FAMILY_FIRST, prefix_end};
+pub use keys::{KeyRange, LOG_FAMILY_FIRST, prefix_end};
 pub use memory::{MemoryEngine, MemoryFiles, MemoryMark};
 #[cfg(feature = "rocks")]
-pub use rocks::{DiskEngine, RecordLayout, RocksEngine, RocksOptions, SalvageLoss, salvage_into};
+pub use rocks::{
+    DiskEngine, Purge, PurgeStatus, RecordLayout, RocksEngine, RocksOptions, SalvageLoss,
+    salvage_into,
+};
 pub use value_log::{
     DamagedRecord, DamagedValue, InjectedValueBugs, PartialRecord, ValueLocator, ValueLogEngine,
     ValueLogOptions, checksum,

@@ -7,10 +7,9 @@ use std::sync::Arc;
 
 use az::SaturatingAs;
 
-use super::retirement::Retirement;
 use super::segment::Segment;
 use super::{JournalEngine, frame};
-use crate::{Batch, FileCheck, StorageError};
+use crate::{FileCheck, StorageError};
 
 impl JournalEngine {
     /// Repairs the journal if one of its files is missing or too short. Returns the damage that was repaired.
@@ -77,24 +76,5 @@ impl JournalEngine {
             offset = frame.end;
         }
         Ok(offset == file.len())
-    }
-
-    /// Continues in a new segment, and retires all others.
-    fn replace_segments(&self, retirement: &mut Retirement) -> Result<(), StorageError> {
-        // An earlier attempt has met a damaged live record.
-        if let Some(detail) = self.shared.damage.get().cloned() {
-            return Err(StorageError::Corruption { detail });
-        }
-        let live_bytes = self.inserted.lock().usage.total_live_bytes();
-        self.tables.admit_flush(live_bytes)?;
-
-        let last_frame = self.open_frame.lock().end_segment(&self.shared.options);
-        self.commit(last_frame)?;
-        // Only the segments before that of the tables' last frame can be retired.
-        self.append(&Batch::new());
-        self.sync()?;
-
-        self.retire(retirement, true)?;
-        self.delete_retired(retirement, true)
     }
 }

@@ -9,7 +9,7 @@ use az::SaturatingAs;
 
 use super::segment::{Segment, SegmentReader};
 use super::{Inserted, JournalEngine};
-use crate::{Op, StorageError};
+use crate::{Batch, Op, StorageError};
 
 /// A segment is retired early if its live records are at most its size divided by this number. The
 /// few records of an idle shard thus keep no later segments alive.
@@ -61,6 +61,51 @@ impl JournalEngine {
             .retire(&mut retirement, is_low_on_space)
             .and_then(|()| self.delete_retired(&mut retirement, is_urgent));
         self.shared.fail_on(retired)
+    }
+
+    /// Retires every segment that has a batch, and returns the number of the first one that remains. The files are
+    /// deleted once no view reads them.
+    pub fn retire_all(&self) -> Result<u32, StorageError> {
+        self.shared.check_failed()?;
+        let mut retirement = self.retirement.lock();
+        let first_kept = self.replace_segments(&mut retirement)?;
+
+        let oldest = self.overlay.read().segments.keys().next().copied();
+        if oldest < Some(first_kept) || !retirement.unflushed.is_empty() {
+            let detail = "the disk has no space to retire the journal".to_owned();
+            return Err(StorageError::Io { detail });
+        }
+        Ok(first_kept)
+    }
+
+    /// Returns whether the file of a segment before `number` exists.
+    pub fn has_segment_before(&self, number: u32) -> Result<bool, StorageError> {
+        let files = self.shared.files.list()?;
+        Ok(files.iter().any(|(other, _)| *other < number))
+    }
+
+    /// Continues in a new segment, and retires all others. Returns its number.
+    pub(super) fn replace_segments(
+        &self,
+        retirement: &mut Retirement,
+    ) -> Result<u32, StorageError> {
+        // An earlier attempt has met a damaged live record.
+        if let Some(detail) = self.shared.damage.get().cloned() {
+            return Err(StorageError::Corruption { detail });
+        }
+        let live_bytes = self.inserted.lock().usage.total_live_bytes();
+        self.tables.admit_flush(live_bytes)?;
+
+        let last_frame = self.open_frame.lock().end_segment(&self.shared.options);
+        self.commit(last_frame)?;
+        // Only the segments before that of the tables' last frame can be retired.
+        self.append(&Batch::new());
+        self.sync()?;
+
+        let first_kept = self.inserted.lock().progress.segment;
+        self.retire(retirement, true)?;
+        self.delete_retired(retirement, true)?;
+        Ok(first_kept)
     }
 
     /// Makes a writer retire segments, because the background work does not keep up.

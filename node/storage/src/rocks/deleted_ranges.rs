@@ -72,11 +72,7 @@ impl SharedDb {
             RANGE_BYTES_MIN
         };
 
-        let oldest = self
-            .db
-            .property_int_value("rocksdb.oldest-snapshot-sequence");
-        let oldest = oldest.map_err(|error| errors::from_rocksdb(&error))?;
-        let oldest = oldest.filter(|sequence| *sequence > 0).unwrap_or(u64::MAX);
+        let oldest = self.oldest_snapshot()?;
 
         // A compaction frees nothing that a snapshot still reads, so such ranges stay in the queue.
         let mut ranges = self.deleted_ranges.lock();
@@ -89,6 +85,15 @@ impl SharedDb {
 
         due.iter()
             .try_for_each(|range| self.compact_if_empty(range, bytes_min))
+    }
+
+    /// Returns the sequence number of the oldest open snapshot, or the highest number if there is none.
+    pub(super) fn oldest_snapshot(&self) -> Result<u64, StorageError> {
+        let oldest = self
+            .db
+            .property_int_value("rocksdb.oldest-snapshot-sequence");
+        let oldest = oldest.map_err(|error| errors::from_rocksdb(&error))?;
+        Ok(oldest.filter(|sequence| *sequence > 0).unwrap_or(u64::MAX))
     }
 
     fn compact_if_empty(&self, range: &DeletedRange, bytes_min: u64) -> Result<(), StorageError> {

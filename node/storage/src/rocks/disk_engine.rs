@@ -10,8 +10,10 @@ use bytes::Bytes;
 use super::background_threads::{FailureLog, PeriodicThread, WaitForStop};
 use super::disk_files::DiskFiles;
 use super::free_space::FreeSpace;
+use super::purge::{Purge, PurgeThread, StoreLayers};
 use super::read_threads::{LOAD_THREADS, READ_THREADS, ReadThreads};
 use super::{RocksEngine, RocksOptions, disk_journal};
+use crate::keys::KeyRange;
 use crate::value_log::{InjectedValueBugs, ValueLocator, ValueLogEngine, ValueLogOptions};
 use crate::{
     Batch, DamagedRecord, Durability, Engine, EngineStats, FileCheck, NewTable, PartialRecord,
@@ -59,6 +61,8 @@ pub struct DiskEngine {
     _journal_thread: PeriodicThread,
     read_threads: ReadThreads,
     load_threads: ReadThreads,
+    /// It is dropped after the other threads, which need RocksDB's background work.
+    purge_thread: PurgeThread,
     engine: Arc<ValueLogEngine>,
     files: Arc<DiskFiles>,
 }
@@ -76,9 +80,9 @@ impl DiskEngine {
         before_journal: impl Fn() -> std::io::Result<()> + Send + 'static,
     ) -> Result<Self, StorageError> {
         let path = path.as_ref();
-        let tables = RocksEngine::open(path, options)?;
-        let (records, journal_thread) =
-            disk_journal::open(path, options, tables, layout, before_journal)?;
+        let tables = Arc::new(RocksEngine::open(path, options)?);
+        let (journal, journal_thread) =
+            disk_journal::open(path, options, Arc::clone(&tables), layout, before_journal)?;
         let files = Arc::new(DiskFiles::for_values(path, options.reserve_bytes));
         let value_options = ValueLogOptions {
             locate: layout.locate,
@@ -89,7 +93,7 @@ impl DiskEngine {
             injected_bugs: InjectedValueBugs::default(),
         };
         let engine = Arc::new(ValueLogEngine::open(
-            records,
+            Arc::clone(&journal) as _,
             Arc::clone(&files) as _,
             value_options,
         )?);
@@ -108,9 +112,20 @@ impl DiskEngine {
             _journal_thread: journal_thread,
             read_threads: ReadThreads::start("store-read", READ_THREADS)?,
             load_threads: ReadThreads::start("store-load", LOAD_THREADS)?,
+            purge_thread: PurgeThread::start(StoreLayers {
+                values: Arc::clone(&engine),
+                journal,
+                tables,
+            })?,
             engine,
             files,
         })
+    }
+
+    /// Starts to remove from all files the keys and values that have been deleted from `ranges`. This rewrites the
+    /// tables of the ranges and their large values, while reads and writes continue.
+    pub fn purge(&self, ranges: Vec<KeyRange>) -> Purge {
+        self.purge_thread.enqueue(ranges)
     }
 }
 
@@ -219,6 +234,10 @@ impl Engine for DiskEngine {
 
     fn enable_journal(&self) {
         self.engine.enable_journal();
+    }
+
+    fn is_purge_delayed(&self) -> bool {
+        self.purge_thread.awaits_views()
     }
 
     fn damaged_records(&self) -> Result<Vec<DamagedRecord>, StorageError> {

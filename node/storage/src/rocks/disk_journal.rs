@@ -64,13 +64,13 @@ pub(super) fn journal_options(
 pub(super) fn open(
     path: &Path,
     options: &RocksOptions,
-    tables: RocksEngine,
+    tables: Arc<RocksEngine>,
     layout: RecordLayout,
     before_journal: impl Fn() -> std::io::Result<()> + Send + 'static,
 ) -> Result<(Arc<JournalEngine>, PeriodicThread), StorageError> {
     let journal_options = journal_options(path, options, layout)?;
     let files = Arc::new(DiskFiles::for_journal(path, journal_options.segment_bytes));
-    let (mark, tables) = (Arc::new(DiskMark::new(path)), Arc::new(tables));
+    let mark = Arc::new(DiskMark::new(path));
     let journal = Arc::new(JournalEngine::open(
         Arc::clone(&tables) as _,
         Arc::clone(&files) as _,

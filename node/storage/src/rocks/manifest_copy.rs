@@ -14,7 +14,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read as _, Seek as _, SeekFrom};
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt as _};
 use std::path::{Path, PathBuf};
 
 use az::SaturatingAs;
@@ -72,6 +72,17 @@ impl ManifestCopy {
         }
         edits.truncate(manifest.copied_bytes);
         self.replace(&manifest.name, &edits)
+    }
+
+    /// Returns whether RocksDB appends to a manifest that has been deleted. The repaired file then receives no
+    /// further edits.
+    pub(super) fn is_manifest_unlinked(&self) -> Result<bool, StorageError> {
+        let Some(manifest) = &*self.followed.lock() else {
+            return Ok(false);
+        };
+        let metadata = manifest.file.metadata();
+        let fail = |error| errors::from_read("read", &self.dir.join(&manifest.name), &error);
+        Ok(metadata.map_err(fail)?.nlink() == 0)
     }
 
     fn update_locked(&self, followed: &mut Option<FollowedManifest>) -> Result<(), StorageError> {
@@ -172,7 +183,7 @@ pub(super) fn repair_manifest(dir: &Path) -> Result<(), StorageError> {
 }
 
 /// Returns the name of the manifest that RocksDB uses, unless the file with that name is damaged.
-fn current_name(dir: &Path) -> Option<String> {
+pub(super) fn current_name(dir: &Path) -> Option<String> {
     let current = read_if_possible(&dir.join(CURRENT_FILE));
     let (name, rest) = split_name(&current)?;
     rest.is_empty().then(|| name.to_owned())

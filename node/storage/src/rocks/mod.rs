@@ -27,6 +27,8 @@ mod free_space;
 mod manifest_copy;
 mod new_table;
 mod options;
+mod purge;
+mod purge_tables;
 mod read_threads;
 mod reclaim_space;
 mod recovery;
@@ -68,6 +70,7 @@ use slow_ranges::SlowRanges;
 
 pub use disk_engine::{DiskEngine, RecordLayout};
 pub use options::RocksOptions;
+pub use purge::{Purge, PurgeStatus};
 pub use salvage::{SalvageLoss, salvage_into};
 
 /// The encoding overhead of a batch, and of each of its changes. Used to preallocate the encoded
@@ -94,6 +97,8 @@ struct SharedDb {
     db_options: rocksdb::Options,
     path: PathBuf,
     poisoned: AtomicBool,
+    /// See [`RocksOptions::compactions`].
+    compacts: bool,
     /// The first checksum error that a read or a write has returned.
     damage: OnceLock<String>,
     cache: Cache,
@@ -145,6 +150,7 @@ impl RocksEngine {
             db_options,
             path: path.to_path_buf(),
             poisoned: AtomicBool::new(false),
+            compacts: options.compactions,
             damage: OnceLock::new(),
             cache,
             cache_bytes,
@@ -433,6 +439,12 @@ impl Engine for RocksEngine {
     fn verify_files(&self, _from: u32) -> Result<FileCheck, StorageError> {
         self.inner.check_poison()?;
         self.inner.manifest_copy.repair_both()?;
+
+        // Otherwise, a crash soon after any later compaction would leave a manifest that lists deleted tables.
+        if self.inner.manifest_copy.is_manifest_unlinked()? {
+            self.inner.space.claim_bytes(0)?;
+            self.inner.replace_manifest()?;
+        }
         trial_open::check(&self.inner).map(|()| FileCheck::default())
     }
 

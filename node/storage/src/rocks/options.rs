@@ -43,6 +43,11 @@ const PACED_RATE_MIN: u64 = 320 * MIB;
 /// this many times, so that they do not starve.
 const RATE_LIMITER_FAIRNESS: i32 = 10;
 
+/// RocksDB starts a new manifest once the old one has this size, and has grown by this share. A purge must fill
+/// it up to there, and a thousand flushes do so too.
+const MANIFEST_BYTES: usize = 256 << 10;
+const MANIFEST_GROWTH_PERCENT: u32 = 25;
+
 /// The RocksDB settings that an operator can tune. The defaults suit a node with 1 GiB of spare
 /// memory.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -138,8 +143,8 @@ pub(super) fn family_name(family: ColumnFamilyId) -> &'static str {
     }
 }
 
-/// RocksDB's default column family, which always exists. It stays empty.
-const UNUSED_FAMILY: &str = "default";
+/// RocksDB's default column family, which always exists. It has no records.
+pub(super) const UNUSED_FAMILY: &str = "default";
 
 /// Returns the names of all column families that a Meridian store may contain.
 pub(super) fn known_families() -> Vec<&'static str> {
@@ -153,7 +158,10 @@ pub(super) fn db_options(options: &RocksOptions, recovery: DBRecoveryMode) -> Op
     // Close an inactive WAL file once it is synced. Otherwise RocksDB keeps the file open until the
     // next flush, and every synced write also syncs that file and records the sync in the manifest:
     // three fsyncs instead of one.
-    let mut db = with_option("background_close_inactive_wals=true");
+    let mut db = with_option(&format!(
+        "background_close_inactive_wals=true;max_manifest_space_amp_pct={MANIFEST_GROWTH_PERCENT}"
+    ));
+    db.set_max_manifest_file_size(MANIFEST_BYTES);
     db.create_if_missing(true);
     db.create_missing_column_families(true);
     // Use fdatasync. Only the length of the WAL file must be durable, and its timestamps are not

@@ -14,7 +14,7 @@ use bytes::{Buf, BufMut, Bytes};
 
 use super::ValueLogEngine;
 use super::pointer::{ExternalValue, corruption_error};
-use crate::{Batch, Durability, StorageError};
+use crate::{Batch, Durability, KeyRange, StorageError};
 
 /// The first byte of every key in the index from value files to records. Callers of the engine do
 /// not use such keys, and reads do not return them.
@@ -74,6 +74,11 @@ fn parse_file_number(key: &[u8]) -> Option<u32> {
 }
 
 impl ValueLogEngine {
+    /// Returns the range of the index in the underlying engine. Its entries contain the keys of records.
+    pub fn back_reference_range() -> KeyRange {
+        (vec![INDEX_TAG], crate::prefix_end(&[INDEX_TAG]))
+    }
+
     /// Returns the keys of all records that have ever pointed to `file`.
     pub(super) fn referencing_keys(&self, file: u32) -> Result<BTreeSet<Bytes>, StorageError> {
         let (from, mut keys, mut is_valid) = (file_prefix(file), BTreeSet::new(), true);

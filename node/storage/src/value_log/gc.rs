@@ -118,6 +118,7 @@ impl ValueLogEngine {
             // If the file stays, it counts as fully live until its next estimate, so that the other
             // files are collected first.
             self.lock_estimates().entry(number).or_default().live_bytes = u64::MAX;
+            let _collecting = self.collecting.lock();
             self.collect_file(number, pause)?;
         }
         let needs_estimates = is_low_on_space || self.has_outdated_estimate(&numbers);
@@ -233,7 +234,11 @@ impl ValueLogEngine {
         Ok((Some(record), externals))
     }
 
-    fn collect_file(&self, file: u32, pause: &mut dyn FnMut()) -> Result<(), StorageError> {
+    pub(super) fn collect_file(
+        &self,
+        file: u32,
+        pause: &mut dyn FnMut(),
+    ) -> Result<(), StorageError> {
         // A write adds its values to the dedup cache only after their fsync. Wait for in-flight
         // writes first, so that none of them adds an entry for this file after the eviction.
         self.relocation.wait_for_writes();
@@ -335,8 +340,9 @@ impl ValueLogEngine {
         self.relocation.finish_relocation(|unchanged| {
             let (mut batch, mut keys_by_file) = (Batch::new(), back_references::KeysByFile::new());
             for (key, record, externals) in records {
+                // A purge finds even the copy of a value that was deleted meanwhile.
+                back_references::add_record(&mut keys_by_file, &key, &externals);
                 if unchanged.contains(&key) {
-                    back_references::add_record(&mut keys_by_file, &key, &externals);
                     batch.put(key, record);
                 }
             }

@@ -34,6 +34,7 @@ mod inline_values;
 mod partial_record;
 mod pointer;
 mod pointer_resolver;
+mod purge;
 mod relocation_tracker;
 mod size_estimate;
 mod value_files;
@@ -45,6 +46,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 
 use crate::BugSwitch;
 use crate::{
@@ -110,6 +112,8 @@ pub struct ValueLogEngine {
     /// All later reads and writes then fail with `Poisoned`.
     has_failed: AtomicBool,
     relocation: RelocationTracker,
+    /// Held while a file is collected, which both GC and a purge do.
+    collecting: Mutex<()>,
     back_refs: BackReferenceWriter,
     gc_estimates: GcEstimates,
     damage: Arc<DamageList>,
@@ -136,6 +140,7 @@ impl ValueLogEngine {
             is_enabled: AtomicBool::new(false),
             has_failed: AtomicBool::new(false),
             relocation: RelocationTracker::default(),
+            collecting: Mutex::default(),
             back_refs: BackReferenceWriter::default(),
             gc_estimates: GcEstimates::default(),
             damage: Arc::default(),

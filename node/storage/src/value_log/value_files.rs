@@ -10,7 +10,7 @@
 //! * While the engine is open, readers and writers neither delete a file nor wait for a deletion.
 //!   Each takes tens of milliseconds on some disks, and one view can pin thousands of files.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -179,6 +179,20 @@ impl ValueFiles {
         let mut files = self.dir.list()?;
         files.retain(|(number, _)| Some(*number) != active && pinned.contains_key(number));
         Ok(files)
+    }
+
+    /// Makes the next value start a new file.
+    pub(super) fn seal_active(&self) {
+        self.active.lock().number = None;
+    }
+
+    /// Returns the files that are still in the directory, but no longer in use.
+    pub(super) fn list_obsolete(&self) -> Result<BTreeSet<u32>, StorageError> {
+        // A file is created and added under this lock.
+        let _active = self.active.lock();
+        let (listed, pinned) = (self.dir.list()?, self.pin());
+        let numbers = listed.into_iter().map(|(number, _)| number);
+        Ok(numbers.filter(|file| !pinned.contains_key(file)).collect())
     }
 
     /// Returns the files that are in use, but no longer in the directory.

@@ -101,6 +101,33 @@ fn write(
     expected.insert(key, record);
 }
 
+/// Adds a table whose keys begin with `kind`.
+fn ingest(engine: &Arc<dyn Engine>, expected: &mut Contents, kind: u8) {
+    let loaded: Contents = (0..200)
+        .map(|number| (vec![kind, number], vec![number; 50]))
+        .collect();
+    expected.extend(loaded.clone());
+    let sizes = LoadOptions {
+        batch_bytes: 100,
+        table_bytes: 1 << 20,
+        ingest_before_sync: BugSwitch::OFF,
+    };
+    let mut load = BackgroundLoad::new(engine, sizes);
+    load.start_step(move |loader| {
+        loaded
+            .iter()
+            .try_for_each(|(key, record)| loader.put(key, record))?;
+        loader.finish()
+    });
+    let outcome: Result<(), StorageError> = loop {
+        match load.take() {
+            Some(outcome) => break outcome,
+            None => std::thread::yield_now(),
+        }
+    };
+    outcome.unwrap();
+}
+
 /// Fills a store with flushed, ingested and journaled records, stream records and large values.
 fn fill(path: &Path, rng: &mut StdRng) -> (Arc<dyn Engine>, Contents) {
     let (engine, mut expected) = (open(path).unwrap(), Contents::new());
@@ -123,30 +150,7 @@ fn fill(path: &Path, rng: &mut StdRng) -> (Arc<dyn Engine>, Contents) {
         );
     }
 
-    let loaded: Contents = (0..200)
-        .map(|number| (vec![2, number], vec![number; 50]))
-        .collect();
-    expected.extend(loaded.clone());
-    let sizes = LoadOptions {
-        batch_bytes: 100,
-        table_bytes: 1 << 20,
-        ingest_before_sync: BugSwitch::OFF,
-    };
-    let mut load = BackgroundLoad::new(&engine, sizes);
-    load.start_step(move |loader| {
-        loaded
-            .iter()
-            .try_for_each(|(key, record)| loader.put(key, record))?;
-        loader.finish()
-    });
-    let outcome: Result<(), StorageError> = loop {
-        match load.take() {
-            Some(outcome) => break outcome,
-            None => std::thread::yield_now(),
-        }
-    };
-    outcome.unwrap();
-
+    ingest(&engine, &mut expected, 2);
     (0..5).for_each(|number| write(&*engine, &mut expected, vec![5, number], 100, rng));
     (engine, expected)
 }
@@ -300,4 +304,22 @@ fn store_that_passes_a_scrub_can_restart() {
         }
         assert!(passes > 0);
     }
+}
+
+#[test]
+fn deleted_manifest_receives_new_edits_after_a_scrub() {
+    let (dir, mut rng) = (tempfile::tempdir().unwrap(), StdRng::seed_from_u64(0));
+    let (engine, mut expected) = fill(dir.path(), &mut rng);
+    let current = fs::read_to_string(dir.path().join("CURRENT")).unwrap();
+    fs::remove_file(dir.path().join(current.trim_end())).unwrap();
+
+    scrub(&*engine).unwrap();
+    ingest(&engine, &mut expected, 6);
+
+    // The copy lacks the edits of a compaction for up to a second.
+    let mut image = image_after_kill(dir.path());
+    image.remove(Path::new("manifest.copy")).unwrap();
+    let killed = restore(&image);
+    let found = open(killed.path()).and_then(|restarted| contents(&*restarted));
+    assert!(found.as_ref() == Ok(&expected), "{:?}", found.err());
 }

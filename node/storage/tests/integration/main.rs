@@ -16,6 +16,8 @@ mod journal_faults;
 mod journal_fixture;
 mod loads;
 mod memory_faults;
+#[cfg(feature = "rocks")]
+mod purges;
 mod rocks_crashes;
 mod rocks_recovery;
 mod value_file_faults;
