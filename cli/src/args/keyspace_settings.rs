@@ -14,8 +14,8 @@ pub(crate) struct SettingArgs {
     /// Keep the leaders in each zone gathered on one node, or spread over all. `auto`, the default, spreads them only while a node is busy
     #[arg(long, value_name = "LAYOUT", value_parser = ["auto", "gathered", "spread"])]
     pub(crate) leaders: Option<String>,
-    /// Keep changes for this long, such as 24h, so that watches can resume. A disk budget limits them. `default` keeps only the
-    /// last 16 MiB of each shard
+    /// Keep changes for this long, such as 24h, so that watches can resume. Older ones are not served. A disk budget limits them.
+    /// `default` keeps the last 16 MiB of each shard
     #[arg(long, value_name = "DURATION", value_parser = super::usage::history)]
     pub(crate) history: Option<Duration>,
     /// Whether an async keyspace with several zones rejects leases and locks, or grants each of them once in every zone [default for a

@@ -1,5 +1,5 @@
-//! Decides how much of its history a shard keeps for watchers: the newest `watch_bytes`, and the changes of the
-//! keyspace's `--history` as far as they fit into its share of the disk budget.
+//! Decides how much of its history a shard keeps for watchers: the newest `watch_bytes`, or the changes of the
+//! keyspace's `--history` as far as they fit into that size or into its share of the disk budget.
 
 use meridian_causal::{Dot, VersionVector};
 use meridian_storage::Read;
@@ -54,7 +54,7 @@ pub(super) struct HistoryRetention {
     watch_bytes: u64,
     /// The shard's share, or 0 if a replica is short of space.
     pub(super) share_bytes: u64,
-    /// The time from which changes are kept within that share.
+    /// The time from which changes are kept, or 0 if their age is not limited.
     since_ms: u64,
 }
 
@@ -62,7 +62,7 @@ impl HistoryRetention {
     pub(super) fn of(group: &Group, context: &ReplicationContext<'_>) -> Self {
         let mut nodes = group.voters().map(ReplicaId::node);
         let has_space = !nodes.any(|node| context.short_of_space.contains(&node));
-        let length_ms = length_ms(context.catalog, group.id.keyspace).unwrap_or(0);
+        let length_ms = length_ms(context.catalog, group.id.keyspace).unwrap_or(u64::MAX);
         let step_ms = (length_ms / STEP_DIVISOR).max(1);
 
         // A clock that is not agreed may be far ahead.
@@ -86,19 +86,11 @@ impl HistoryRetention {
         read: &dyn Read,
         meta: &ShardMeta,
     ) -> Result<VersionVector, Error> {
-        let by_size = |bytes| outbox::watch_trim_limit(read, meta, self.group, bytes);
-        if self.share_bytes <= self.watch_bytes {
-            return by_size(self.watch_bytes);
-        }
-        if meta.outbox_bytes <= self.watch_bytes {
-            return Ok(VersionVector::new());
-        }
-
         // An outbox grows by an eighth between two trims.
-        let mut limit = by_size(self.share_bytes / 9 * 8)?;
-        limit.join(&self.outdated_writes(read, meta)?);
-        if !limit.is_empty() {
-            limit.meet(&by_size(self.watch_bytes)?);
+        let bytes = self.watch_bytes.max(self.share_bytes / 9 * 8);
+        let mut limit = outbox::watch_trim_limit(read, meta, self.group, bytes)?;
+        if self.since_ms > 0 {
+            limit.join(&self.outdated_writes(read, meta)?);
         }
         Ok(limit)
     }
@@ -134,14 +126,12 @@ impl HistoryRetention {
         }
 
         let head = HistoryHeadKey::load(read, self.group.into())?.unwrap_or_default();
-        let share_bytes = if head.floor_ms < self.since_ms {
+        let bytes_max = if head.floor_ms < self.since_ms {
             0
         } else {
-            self.share_bytes
+            let own_bytes = self.share_bytes.max(self.watch_bytes);
+            own_bytes.saturating_mul(INHERITED_FACTOR)
         };
-        let bytes_max = share_bytes
-            .max(self.watch_bytes)
-            .saturating_mul(INHERITED_FACTOR);
         Ok(head
             .inherited
             .is_some_and(|inherited| inherited.bytes > bytes_max))

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use meridian_core::api::watch::{ChangesRequest, WatchResult};
-use meridian_core::catalog::{GroupRecord, Keyspace};
+use meridian_core::catalog::{Catalog, GroupRecord, Keyspace};
 use meridian_core::ids::{KeyspaceId, ShardId};
 
 use super::change_source::{changes_call, changes_result};
@@ -37,9 +37,16 @@ pub(in crate::service) async fn history_starts(
             ));
         }
         let times: Option<Vec<u64>> = join_all(shards).await.into_iter().collect();
-        starts.extend(times.and_then(|times| Some((keyspace.id, times.into_iter().max()?))));
+        let since_ms = served_since_ms(calls, &catalog, keyspace);
+        starts.extend(times.map(|times| (keyspace.id, times.into_iter().fold(since_ms, u64::max))));
     }
     starts
+}
+
+/// Returns the time of the oldest change that the keyspace's `--history` allows a watch to receive.
+pub(super) fn served_since_ms(calls: &CoreClient, catalog: &Catalog, keyspace: &Keyspace) -> u64 {
+    let length_ms = catalog.settings(keyspace).history_ms.filter(|ms| *ms > 0);
+    length_ms.map_or(0, |ms| calls.cluster.clock.now().wall_ms.saturating_sub(ms))
 }
 
 async fn start_of(

@@ -17,6 +17,7 @@ use meridian_core::limits::VALUE_SIZE_BYTES_MAX;
 use tokio::time::{Instant, timeout_at};
 
 use super::change_source::ChangeSource;
+use super::history_start::served_since_ms;
 use super::messages::MessageWriter;
 use super::stalled_node::check_idle_watch;
 use super::watched_shards;
@@ -244,6 +245,15 @@ impl WatchTask {
     /// Sends a page of changes to the client, and returns whether the shard has more changes.
     async fn send_page(&mut self, shard: ShardId, page: EventsPage) -> Result<bool, ApiError> {
         let scope = scope(&self.service, &self.catalog, self.keyspace())?;
+        // The shard keeps older changes for a moment, and for as long as another zone needs them.
+        let start_ms = served_since_ms(&self.service.calls, &self.catalog, scope.keyspace);
+        if page
+            .first_logged_ms
+            .is_some_and(|logged_ms| logged_ms < start_ms)
+        {
+            return Err(ApiError::compacted());
+        }
+
         let messages = &mut self.messages;
         messages
             .pending_since_ms
