@@ -187,6 +187,11 @@ impl Core {
                 self.handle_key_state_request(from, keyspace, shard, key);
                 return None;
             }
+            // The holder of a view may no longer be the leader.
+            InternalRequest::ViewDrop { id, .. } => {
+                self.views.drop_view(&mut self.groups, id);
+                return None;
+            }
             InternalRequest::Prepare(_)
             | InternalRequest::PrepareBranches(..)
             | InternalRequest::Resolve { .. }
@@ -194,7 +199,6 @@ impl Core {
             | InternalRequest::AwaitZones { .. }
             | InternalRequest::ViewPin { .. }
             | InternalRequest::ViewConfirm { .. }
-            | InternalRequest::ViewDrop { .. }
             | InternalRequest::MeasureStaleness { .. }
             | InternalRequest::Read { .. }
             | InternalRequest::Handover(_)
@@ -281,9 +285,6 @@ impl Core {
                     pins,
                 );
             }
-            InternalRequest::ViewDrop { id, .. } => {
-                return self.views.drop_view(&mut self.groups, id);
-            }
             InternalRequest::MirrorCut { zone, report, .. } => {
                 let calls = self.mirrors.handle_cut_request(
                     &self.node,
@@ -301,6 +302,7 @@ impl Core {
             | InternalRequest::MirrorPeerPointer { .. }
             | InternalRequest::MirrorReceive { .. }
             | InternalRequest::MirrorPointer { .. }
+            | InternalRequest::ViewDrop { .. }
             | InternalRequest::ZoneKeyState { .. } => return,
         };
         self.await_read_index(routed, reason);
