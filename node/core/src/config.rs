@@ -412,6 +412,8 @@ pub struct InjectedBugs {
     pub feed: FeedBugs,
     /// The bounds of an increment are compared with the value before it.
     pub bounds_ignore_increment: BugSwitch,
+    /// An erasure does not wait until the Raft logs are compacted.
+    pub erasure_skips_logs: BugSwitch,
 }
 
 /// The injected bugs in watches that change their group.

@@ -36,6 +36,7 @@ pub mod config;
 mod consensus;
 mod control;
 mod core;
+pub mod erasure;
 pub mod error;
 mod format;
 #[cfg(any(test, feature = "injected-bugs"))]

@@ -397,6 +397,23 @@ pub const TOMBSTONE_RETENTION_MS_MIN: u64 = 2_000;
 /// Maximum number of tombstones that one operation drops.
 pub const TOMBSTONES_DROPPED_MAX: usize = 512;
 
+/// The bytes of a key that are stored with the result of a write, which bounds the cost of long keys. The erasure
+/// of a longer prefix also discards the results of other keys that begin with the same bytes.
+pub const RESULT_KEY_BYTES_MAX: usize = 64;
+
+/// Maximum number of traces that one operation of an erasure removes. Applying it takes about a millisecond.
+pub const ERASURE_OP_TRACES_MAX: usize = 128;
+
+/// Maximum size of the traces that an erasure lists per shard and round. The next round finds the others.
+pub const ERASURE_LISTED_BYTES_MAX: usize = 8 << 20;
+
+/// The number of rounds of an erasure that must find new writes before it gives up. Fewer can be writes that
+/// were in flight when their writers stopped.
+pub const ERASURE_WRITTEN_ROUNDS_MAX: u32 = 10;
+
+/// The time without progress after which an erasure gives up. It exceeds all timeouts of the steps that it waits for.
+pub const ERASURE_STALL_MS: u64 = 120_000;
+
 /// Maximum size of a shard's op id records, including their results. Beyond it, the oldest are
 /// evicted. A million op ids without large results need less than half of it.
 pub const OP_ID_BYTES_MAX: usize = 256 << 20;
@@ -629,7 +646,7 @@ pub const CUTS_OPEN_MAX: usize = 2;
 pub const CUT_IDLE_MS: u64 = 4_000;
 
 /// Time for which a partly received cut stays open for a zone that has lost contact, unless disk space
-/// is short. It covers a restart or a failover of the link.
+/// is short or a purge waits for it. It covers a restart or a failover of the link.
 pub const CUT_RESUME_MS: u64 = 10 * 60 * 1000;
 
 /// Bytes of a cut that a zone must have received for it to be kept open. Sending less again costs less

@@ -35,6 +35,7 @@ const LAYERS: &[&str] = &[
     "leases",
     "mirror",
     "scrub",
+    "erasure",
     "local_reads",
     "quorum_recovery",
     "cancel_waiters",

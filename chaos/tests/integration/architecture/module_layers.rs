@@ -28,6 +28,7 @@ const SERVER: &[&str] = &[
     "scrub",
     "reports",
     "rebuild",
+    "erasure",
     "peer_service",
     "exporter",
     "service",

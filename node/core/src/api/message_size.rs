@@ -116,6 +116,7 @@ fn shard_request_size(request: &ShardRequest) -> usize {
             restored.effects.iter().map(effect_size).sum::<usize>() + OVERHEAD
         }
         ShardRequest::Backup(BackupRequest::RestoreLoad(page)) => page.records.len() + OVERHEAD,
+        ShardRequest::Erase(request) => request.removal.size_bytes() + OVERHEAD,
         ShardRequest::Backup(_)
         | ShardRequest::Lag { .. }
         | ShardRequest::WriteCheck { .. }
@@ -208,6 +209,7 @@ fn response_size(response: &Response) -> usize {
         | Response::ViewOpened(_)
         | Response::ViewClosed
         | Response::Writable
+        | Response::Erased(_)
         | Response::ZonesHolding(_)
         | Response::LeaseHeld(_)
         | Response::LeaseEnded

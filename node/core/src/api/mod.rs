@@ -8,6 +8,7 @@ pub mod cache_invalidation;
 pub mod catch_up;
 pub mod core_routing;
 pub mod disk_speed;
+pub mod erasure;
 pub mod fast_path;
 pub mod feed;
 pub mod feed_events;

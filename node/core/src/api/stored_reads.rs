@@ -55,6 +55,11 @@ impl StoredReads {
         self.0.is_empty()
     }
 
+    /// Returns the keys that were read.
+    pub fn keys(&self) -> impl Iterator<Item = &Bytes> {
+        self.0.iter().map(|(key, _)| key)
+    }
+
     /// Returns an upper estimate of the encoded size in bytes.
     pub fn encoded_bytes(&self) -> usize {
         let bytes = |(key, set): &(Bytes, Bytes)| key.len() + set.len() + LENGTHS_BYTES;

@@ -150,6 +150,9 @@ impl FeatureLevel {
     /// The op id of a transaction determines its anchor.
     pub const OP_ID_ANCHORS: Self = Self::DISK_FAULTS;
 
+    /// A prefix can be erased, and the stored result of a write names the start of its key.
+    pub const ERASURE: Self = Self::DISK_FAULTS;
+
     /// The newest level that this release supports.
     pub const NEWEST: Self = Self::DISK_FAULTS;
 

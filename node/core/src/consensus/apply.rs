@@ -146,6 +146,7 @@ impl Group {
         match content {
             EntryContent::Empty => self.machine.skip_to(index),
             EntryContent::Data(command) => {
+                turn.has_barrier |= command.ops.iter().any(Op::is_barrier);
                 let applied = self.apply_command(context, index, command)?;
                 turn.events.push(GroupEvent::Applied(applied));
             }

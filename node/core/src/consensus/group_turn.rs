@@ -53,6 +53,7 @@ const RETAINED_LOG_BYTES_MIN: u64 = 2 << 20;
 /// The result of `begin_turn`: what a group did in the current event loop turn, whose write batch
 /// is not written yet.
 #[derive(Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
 pub(crate) struct PendingTurn {
     /// Whether the write batch must be synced to disk before `finish_turn`.
     pub(crate) needs_sync: bool,
@@ -63,6 +64,8 @@ pub(crate) struct PendingTurn {
     pub(crate) rejected: Vec<ProposalWaiter>,
     /// Whether a catalog command was applied.
     pub(crate) catalog_changed: bool,
+    /// Whether the barrier of an erasure was applied.
+    pub(super) has_barrier: bool,
     /// The events that the group produced for the rest of the core to handle, in order.
     pub(crate) events: Vec<GroupEvent>,
 }
@@ -141,7 +144,7 @@ impl Group {
         if self.machine.applied() != applied_before {
             self.download.restart_reason = None;
             self.raft.mut_store().raise_commit(self.machine.applied());
-            self.compact_log(context.bounds, context.work);
+            self.compact_log(context.bounds, turn.has_barrier, context.work);
             self.save_machine(context.work);
             needs_save = true;
         }
@@ -352,7 +355,13 @@ impl Group {
 
     /// Removes the applied entries that every member has. If the log exceeds its bounds, the
     /// entries that lagging members still need are spilled if they are retained, and removed otherwise.
-    fn compact_log(&mut self, bounds: &ConfigurableLimits, work: &mut WriteWorkspace<'_>) {
+    /// After a barrier, no entry is kept merely because that is cheaper.
+    fn compact_log(
+        &mut self,
+        bounds: &ConfigurableLimits,
+        has_barrier: bool,
+        work: &mut WriteWorkspace<'_>,
+    ) {
         if self.log().is_unlogged(self.machine.applied()) || self.is_witness() {
             // Unlogged entries already count as compacted, and a witness spills its entries.
             return;
@@ -369,7 +378,7 @@ impl Group {
                 .filter(|(id, _)| !is_parked(self.view(), ReplicaId(**id)))
                 .map(|(_, progress)| progress.matched);
             matched.min().unwrap_or(applied).min(applied)
-        } else if self.is_only_voter() {
+        } else if self.is_only_voter() || has_barrier {
             applied
         } else {
             // A follower keeps as many entries as the bounds allow, so that it can become leader
@@ -393,7 +402,9 @@ impl Group {
             COMPACT_EARLY_ENTRIES_MIN
         };
         let entries_min = entries_min.min(bounds.log_entries_max / 2).max(1);
-        if compact_to >= first.saturating_add(entries_min) || (over_limit && compact_to > first) {
+        if compact_to >= first.saturating_add(entries_min)
+            || ((over_limit || has_barrier) && compact_to > first)
+        {
             self.keep_lag_times(compact_to);
             self.raft.mut_store().compact(compact_to, work);
         }
@@ -463,6 +474,7 @@ fn op_waiter(op: &Op) -> Option<ProposalWaiter> {
         Op::Write(write) | Op::LeasedWrite { write, .. } => Some(write.waiter),
         Op::LeaseAcquire(acquire) => Some(acquire.waiter),
         Op::LeaseEnd { waiter, .. } => *waiter,
+        Op::Erase(_, waiter) => Some(*waiter),
         Op::Merge { .. }
         | Op::AntiEntropyBegin { .. }
         | Op::AntiEntropyJoin { .. }

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::keyspace_change::{ChangeLayout, ConflictPolicyRequest, WireWanChange};
 use super::layout::encode_as;
 use crate::api::backup::{BackupRequest, LogPosition, RestoreBatch, RestorePage};
+use crate::api::erasure::EraseRequest;
 use crate::api::internal_requests::InternalRequest;
 use crate::api::lease::{LeaseAcquire, LeaseRef};
 use crate::api::mirror::MirrorRequest;
@@ -109,6 +110,7 @@ pub(crate) enum WireRequest<'a> {
     TransactionLog(LogQuery),
     SetQuota(QuotaChange),
     Leaders(LeaderChange),
+    Erase(Cow<'a, EraseRequest>),
 }
 
 /// The requests of backups and restores, both to shards and to the control group.
@@ -167,6 +169,7 @@ fn encode_shard_request(request: &ShardRequest) -> WireRequest<'_> {
         }
         ShardRequest::LeaseAcquire(acquire) => WireRequest::LeaseAcquire(acquire.clone()),
         ShardRequest::TransactionLog(query) => WireRequest::TransactionLog(*query),
+        ShardRequest::Erase(request) => WireRequest::Erase(Cow::Borrowed(request)),
         ShardRequest::LeaseRenew { keyspace, lease } => WireRequest::LeaseRenew {
             keyspace: *keyspace,
             lease: lease.clone(),
@@ -291,6 +294,7 @@ impl From<WireRequest<'_>> for Request {
                 ShardRequest::Mirrors { keyspace, request }.into()
             }
             Wire::Backup(request) => decode_backup_request(request),
+            Wire::Erase(request) => ShardRequest::Erase(Box::new(request.into_owned())).into(),
 
             Wire::KeyspaceCreate(create) => (*create).into(),
             Wire::KeyspaceAlter(alter) => (*alter).into(),

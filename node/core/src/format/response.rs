@@ -54,6 +54,7 @@ pub(crate) enum WireResponse<'a> {
     ZonesHolding(Cow<'a, [ZoneId]>),
     TransactionLog(Cow<'a, LogPage>),
     RestoreLoaded(LoadProgress),
+    Erased(u64),
 }
 
 /// A [`Receipt`] without its number and its results, which have variants of their own.
@@ -123,6 +124,7 @@ impl<'a> From<&'a Response> for WireResponse<'a> {
             Response::ViewOpened(view) => Self::ViewOpened(Cow::Borrowed(view)),
             Response::ViewClosed => Self::ViewClosed,
             Response::Writable => Self::Writable,
+            Response::Erased(index) => Self::Erased(*index),
             Response::TransactionLog(page) => Self::TransactionLog(Cow::Borrowed(page)),
             Response::ZonesHolding(zones) => Self::ZonesHolding(Cow::Borrowed(zones)),
             Response::Internal(inner) => Self::Internal(Cow::Borrowed(inner)),
@@ -162,6 +164,7 @@ impl From<WireResponse<'_>> for Response {
             WireResponse::ViewOpened(view) => Self::ViewOpened(view.into_owned()),
             WireResponse::ViewClosed => Self::ViewClosed,
             WireResponse::Writable => Self::Writable,
+            WireResponse::Erased(index) => Self::Erased(index),
             WireResponse::TransactionLog(page) => Self::TransactionLog(Box::new(page.into_owned())),
             WireResponse::ZonesHolding(zones) => Self::ZonesHolding(zones.into_owned()),
             WireResponse::Internal(inner) => Self::Internal(Box::new(inner.into_owned())),

@@ -60,7 +60,7 @@ impl Core {
     /// Takes cuts of the mirrored keyspaces whose first shard this core leads, and abandons the
     /// cuts of all others.
     fn tick_cuts(&mut self) {
-        if self.node.is_short_of_space() {
+        if self.node.is_short_of_space() || self.node.engine.is_purge_delayed() {
             self.views.shorten_lifetimes(self.node.now);
         }
 

@@ -7,6 +7,7 @@ mod alter_handover;
 mod backups;
 mod control;
 mod damaged_reads;
+mod erasure;
 mod internal;
 mod lease_checks;
 mod put_fast_path;

@@ -17,7 +17,7 @@ use crate::error::Error;
 use crate::ids::{GroupId, NodeId, RequestId};
 use crate::node_context::NodeContext;
 use crate::replica::Replica;
-use crate::requests::{validate_write, zone_acks};
+use crate::requests::{erasure, validate_write, zone_acks};
 use crate::shard::transactions::transaction_log;
 use crate::tracker::wait_reason::WaitReason;
 use crate::tracker::{RequestTracker, RoutedRequest};
@@ -356,6 +356,9 @@ impl Core {
                     .handle_mirror_request(&self.node, &mut self.tracker, &routed, request);
             }
             ShardRequest::Backup(request) => self.handle_backup_request(&routed, request),
+            ShardRequest::Erase(request) => self.with_proposer(id, |proposer, node, tracker| {
+                erasure::propose_removal(proposer, node, tracker, &routed, request.removal);
+            }),
         }
     }
 

@@ -28,6 +28,7 @@
 //! * `change_sequence`: change numbers for watchers;
 //! * `replication`: writes to and from other zones, anti-entropy and new incarnations;
 //! * `cleanup`: expiry and garbage collection;
+//! * `erasure`: the removal of all traces of a prefix;
 //! * `alter_seal` and `handover`: the transfer of a shard to its replacement when the keyspace is
 //!   altered.
 
@@ -45,6 +46,7 @@ mod applier;
 #[cfg(any(test, feature = "injected-bugs"))]
 mod audit;
 mod change_sequence;
+pub(crate) mod erasure;
 mod inherited_history;
 mod maps;
 mod op_id_import;
@@ -112,8 +114,8 @@ pub struct EntryResults {
     pub anti_entropy_changed: bool,
     /// Whether the group switched to a new incarnation after its store was rolled back.
     pub reincarnated: bool,
-    /// The outcome of each single-shard transaction and of each two-phase commit step (prepare,
-    /// decision or resolution).
+    /// The outcome of each single-shard transaction, of each two-phase commit step (prepare,
+    /// decision or resolution), and of each step of an erasure.
     pub transactions: Vec<(ProposalWaiter, Result<Response, Error>)>,
     /// Writes that were blocked by the lock of a prepared transaction and must be proposed again.
     pub blocked_writes: Vec<WriteOp>,
@@ -331,6 +333,7 @@ impl Applier<'_, '_, '_> {
             Op::Adopt(op) => self.adopt_page(op)?,
             Op::Inherit(page) => self.inherit_page(page)?,
             Op::DropInheritance => self.restart_history(None)?,
+            Op::Erase(removal, waiter) => erasure::apply(self, removal, *waiter)?,
             Op::Unseal { revision } => self.unseal(*revision),
             Op::SetPromotionBase { base } => self.set_promotion_base(base),
             Op::RaiseLevel { level } => self.raise_feature_level(level.check_supported()?)?,

@@ -84,6 +84,7 @@ impl Applier<'_, '_, '_> {
             context: context.clone(),
             key_hash,
             stamp_ms: op.op_id.stamp_ms,
+            key_start: OpIdRecord::start_of(&op.key, &result, self.meta.feature_level),
             result,
         };
         self.record_op_id(op.op_id, record);

@@ -331,6 +331,7 @@ fn no_response_error(request: &Request) -> Error {
             ShardRequest::LeaseAcquire(acquire) => unknown(acquire.op_id),
             ShardRequest::LeaseEnd { .. }
             | ShardRequest::Backup(_)
+            | ShardRequest::Erase(_)
             | ShardRequest::Mirrors { .. } => timeout(EffectStatus::Unknown),
             ShardRequest::LeaseRenew { .. }
             | ShardRequest::Read(_)

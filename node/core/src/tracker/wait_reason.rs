@@ -26,7 +26,7 @@ pub(crate) enum WaitReason {
     /// Waits for a Raft read index of a group, to report to a replica that measures its staleness
     /// how far the group has progressed.
     StalenessProbe(GroupId),
-    /// Waits for the commit of a change to the catalog.
+    /// Waits for the commit of a change to the catalog, or of a step of an erasure.
     Control,
     /// The response of another node. Holds the error to return if none arrives.
     Forwarded(Error),

@@ -120,7 +120,9 @@ impl Request {
     /// previous release do.
     pub(crate) fn required_level(&self) -> FeatureLevel {
         if let Self::Control(ControlRequest::Keyspace(change)) = self {
-            change.settings.required_level()
+            change.required_level()
+        } else if let Self::Shard(ShardRequest::Erase(_)) = self {
+            FeatureLevel::ERASURE
         } else {
             FeatureLevel::default()
         }

@@ -79,6 +79,8 @@ pub enum Response {
     LeasesFreed(Vec<ZoneId>),
     /// The state of a core after a step of a recovery.
     Surveyed(Box<CoreSurvey>),
+    /// The index of the applied log entry that has removed the traces of an erasure.
+    Erased(u64),
 }
 
 /// The acknowledgment of a write.

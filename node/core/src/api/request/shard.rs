@@ -3,6 +3,7 @@
 use super::read::Read;
 use super::write::{Write, WriteKind};
 use crate::api::backup::BackupRequest;
+use crate::api::erasure::EraseRequest;
 use crate::api::lease::{LeaseAcquire, LeaseRef};
 use crate::api::mirror::MirrorRequest;
 use crate::api::transaction::Transaction;
@@ -61,6 +62,8 @@ pub enum ShardRequest {
         /// The shard.
         shard: ShardId,
     },
+    /// Removes traces of erased keys. Returns [`Response::Erased`](super::Response::Erased).
+    Erase(Box<EraseRequest>),
 }
 
 impl ShardRequest {
@@ -73,6 +76,7 @@ impl ShardRequest {
             Self::LeaseAcquire(acquire) => acquire.keyspace,
             Self::Backup(request) => request.target_shard().0,
             Self::TransactionLog(query) => query.group.keyspace,
+            Self::Erase(request) => request.keyspace,
             Self::Lag { keyspace, .. }
             | Self::WriteCheck { keyspace, .. }
             | Self::LeaseRenew { keyspace, .. }
@@ -95,6 +99,7 @@ impl ShardRequest {
             Self::Mirrors { .. } => ShardId(0),
             Self::Backup(request) => request.target_shard().1,
             Self::TransactionLog(query) => query.group.shard,
+            Self::Erase(request) => request.shard,
         }
     }
 }

@@ -589,8 +589,13 @@ fn op_ids_and_outbox(records: &mut Records) {
     let members = with_result(30, StoredResult::Members(generate(40)));
     let number = with_result(20, StoredResult::Number(-2));
     let reads = with_result(20, StoredResult::Reads(generate(40)));
+    let [named_members, named_number] = [&members, &number].map(|record| keys::OpIdRecord {
+        key_start: Bytes::from_static(b"key"),
+        ..record.clone()
+    });
     for (name, first, second) in [
         ("OpOrder", generate(20), members),
+        ("OpOrder.keys", named_number, named_members),
         ("OpOrder.results", number, reads),
     ] {
         let operations = keys::LogEntryOps {

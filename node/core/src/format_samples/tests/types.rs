@@ -11,7 +11,7 @@ use super::sample_file::{SampleFile, expect_equal, from_hex, to_hex};
 use crate::format_samples::samples::{Sample, TYPE_SAMPLES};
 use crate::format_samples::tokens::{Token, for_each_token};
 use crate::store::record;
-use crate::{api, catalog, consensus, control, error, format, log, scrub, store};
+use crate::{api, catalog, consensus, control, erasure, error, format, log, scrub, store};
 
 macro_rules! check_each {
     ($check:ident, $file:expr, [$($type:ty,)*]) => {
@@ -23,6 +23,7 @@ fn check_api_enums(file: &mut SampleFile) {
     check_each! { check_enum, file, [
         api::alter_handover::LeaseRecordCursor,
         api::backup::BackupSelection,
+        api::erasure::Trace,
         api::fast_path::FastPathBody,
         api::field_selection::FieldSelection,
         api::internal_requests::InternalRequest,
@@ -78,6 +79,7 @@ fn check_other_enums(file: &mut SampleFile) {
         catalog::zones::RetirementStage,
         consensus::conf_change::MemberChange,
         control::FailureVerdict,
+        erasure::ErasureStage,
         error::EffectStatus,
         error::Error,
         format::control_op::RestoreOp,
@@ -127,6 +129,7 @@ fn check_structs(file: &mut SampleFile) {
         catalog::zones::ZoneStates,
         consensus::log_records::RaftStateRecord,
         control::ControlCommand,
+        erasure::NodeSurvey,
         format::catalog::CatalogBase,
         format::catalog::WanTables,
         format::shard_meta::ShardMetaBase<'static>,

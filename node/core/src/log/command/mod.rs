@@ -11,6 +11,7 @@ use meridian_causal::{Content, Dot, Hlc, Incarnation, OpId, VersionVector, ZoneI
 use serde::{Deserialize, Serialize};
 
 use crate::api::alter_handover::AdoptHandoverOp;
+use crate::api::erasure::Removal;
 use crate::api::feed::InheritedPage;
 use crate::api::lease::{AcquireLeaseOp, LeaseRef};
 use crate::api::packed_records::PackedRecords;
@@ -115,6 +116,11 @@ impl Op {
         } else {
             None
         }
+    }
+
+    /// Returns whether every replica compacts its log when it applies this operation.
+    pub(crate) fn is_barrier(&self) -> bool {
+        matches!(self, Self::Erase(removal, _) if removal.traces.is_empty())
     }
 
     /// Returns whether anti-entropy limits how many operations of this kind are unapplied.
@@ -392,6 +398,8 @@ pub enum Op {
     Inherit(Box<InheritedPage>),
     /// Discards those pages. Requires feature level `CHANGE_FEED`.
     DropInheritance,
+    /// Removes traces of erased keys (`shard::erasure`). Requires feature level `ERASURE`.
+    Erase(Box<Removal>, ProposalWaiter),
 }
 
 /// A page of a bulk copy (`shard::staged_pages`).

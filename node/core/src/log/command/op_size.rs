@@ -44,6 +44,7 @@ impl Op {
             }
             Self::Adopt(op) => op.encoded_bytes(),
             Self::Inherit(page) => page.encoded_bytes(),
+            Self::Erase(removal, _) => removal.size_bytes(),
             Self::TrimOutboxKeepingTimes(op) => {
                 (op.through.len() + op.first_missing.len() + 1) * DOT_BYTES
             }

@@ -110,7 +110,7 @@ impl Applier<'_, '_, '_> {
         Ok(())
     }
 
-    fn truncate_deletion_log(&mut self, through: u64) -> Result<(), Error> {
+    pub(in crate::shard) fn truncate_deletion_log(&mut self, through: u64) -> Result<(), Error> {
         let through = through.min(self.header.index);
         if through <= self.meta.deletion_log.floor {
             return Ok(());

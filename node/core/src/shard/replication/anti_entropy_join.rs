@@ -228,12 +228,14 @@ impl Applier<'_, '_, '_> {
                 && op_id.stamp_ms >= lost_before_ms
                 && self.should_record_op_id(op_id)?
             {
+                let (key, result) = (parent_key(key), self.replicated_result(&sibling.content));
                 let record = OpIdRecord {
                     dot: sibling.dot,
                     context: CausalContext::from_dot(sibling.dot),
-                    key_hash: key_hash(parent_key(key)),
+                    key_hash: key_hash(key),
                     stamp_ms: op_id.stamp_ms,
-                    result: self.replicated_result(&sibling.content),
+                    key_start: OpIdRecord::start_of(key, &result, self.meta.feature_level),
+                    result,
                 };
                 self.record_op_id(op_id, record);
             }

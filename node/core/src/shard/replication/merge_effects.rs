@@ -75,8 +75,12 @@ impl Applier<'_, '_, '_> {
         self.meta.received.advance(incarnation, counter);
         let new_op_id = match effect.op_id {
             Some(op_id) if self.should_record_op_id(op_id)? => {
-                let result = self.replicated_result(&effect.content);
-                Some((op_id, key_hash(parent_key(&effect.key)), result))
+                let (key, result) = (
+                    parent_key(&effect.key),
+                    self.replicated_result(&effect.content),
+                );
+                let key_start = OpIdRecord::start_of(key, &result, self.meta.feature_level);
+                Some((op_id, key_hash(key), result, key_start))
             }
             Some(_) | None => None,
         };
@@ -92,13 +96,14 @@ impl Applier<'_, '_, '_> {
         if let Some(key) = recovered_key {
             self.list_recovered_writes(&key, &[dot])?;
         }
-        if let Some((op_id, key_hash, result)) = new_op_id {
+        if let Some((op_id, key_hash, result, key_start)) = new_op_id {
             let operation = OpIdRecord {
                 dot,
                 context,
                 key_hash,
                 stamp_ms: op_id.stamp_ms,
                 result,
+                key_start,
             };
             self.record_op_id(op_id, operation);
         }

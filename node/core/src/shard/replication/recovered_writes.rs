@@ -97,7 +97,7 @@ impl Applier<'_, '_, '_> {
 
     /// Stores the totals of the writes recovered from a former home zone, in the record that
     /// `read_page` reads.
-    pub(super) fn save_recovered_counts(&mut self) {
+    pub(in crate::shard) fn save_recovered_counts(&mut self) {
         let writes = self.meta.recovered_write_count();
         let Some(base) = self.meta.promotion_base.as_mut() else {
             return;

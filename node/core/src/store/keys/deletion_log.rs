@@ -16,6 +16,13 @@ const FORMAT: u8 = 1;
 pub struct DeletionLogKey;
 
 impl DeletionLogKey {
+    /// Extracts the log index of the removal from a storage key.
+    pub fn index(store_key: &[u8]) -> Result<u64, Error> {
+        let index = key_suffix(store_key)?.first_chunk().copied();
+        let index = index.map(u64::from_be_bytes);
+        index.ok_or_else(|| corruption_error(store_key, "the key is truncated"))
+    }
+
     /// Returns the storage key for `user_key`, which was removed at log index `index`.
     pub fn encode(shard_prefix: ShardPrefix, index: u64, user_key: &[u8]) -> Vec<u8> {
         let mut key = begin_key(RecordKind::DeletionLog, shard_prefix, 8 + user_key.len());

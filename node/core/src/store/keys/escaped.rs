@@ -6,7 +6,10 @@ const ESCAPED_ZERO: u8 = 0xff;
 /// The byte that follows `00` to terminate the user key.
 const KEY_TERMINATOR: u8 = 0x01;
 
-pub(super) fn append(store_key: &mut Vec<u8>, user_key: &[u8]) {
+/// The size of the bytes that end an escaped key.
+pub(super) const TERMINATOR_BYTES: usize = 2;
+
+pub(crate) fn append(store_key: &mut Vec<u8>, user_key: &[u8]) {
     for byte in user_key {
         store_key.push(*byte);
         if *byte == 0 {

@@ -47,6 +47,13 @@ impl MirrorVersionKey {
         store_key
     }
 
+    /// Returns the bytes with which the storage keys of all user keys that have `prefix` begin.
+    pub fn open_prefix(shard_prefix: ShardPrefix, prefix: &[u8]) -> Vec<u8> {
+        let mut store_key = Self::key_prefix(shard_prefix, prefix);
+        store_key.truncate(store_key.len() - super::escaped::TERMINATOR_BYTES);
+        store_key
+    }
+
     /// Returns the key range of `user_key` in the mirrored snapshots numbered up to `through`,
     /// newest first.
     pub fn versions_range(

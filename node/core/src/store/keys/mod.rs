@@ -388,11 +388,14 @@ pub fn keyspace_data_ranges(keyspace: KeyspaceId) -> [(Vec<u8>, Vec<u8>); 6] {
         RecordKind::MemberIndex,
         RecordKind::MirrorVersion,
     ];
-    kinds.map(|kind| {
-        let from = [&[kind.number()][..], &keyspace.0.to_be_bytes()].concat();
-        let to = prefix_end(&from);
-        (from, to)
-    })
+    kinds.map(|kind| keyspace_range(kind, keyspace))
+}
+
+/// Returns the range of all storage keys of one kind and keyspace.
+pub fn keyspace_range(kind: RecordKind, keyspace: KeyspaceId) -> (Vec<u8>, Vec<u8>) {
+    let from = [&[kind.number()][..], &keyspace.0.to_be_bytes()].concat();
+    let to = prefix_end(&from);
+    (from, to)
 }
 
 /// Formats a storage key for an error message.

@@ -7,6 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::api::stored_reads::StoredReads;
 use crate::api::transaction::{ActionResult, TransactionAction};
+use crate::catalog::feature_level::FeatureLevel;
+use crate::limits::RESULT_KEY_BYTES_MAX;
 use crate::store::record::{self, RecordError};
 
 /// The result of an operation, retained under its op id to answer retries. It is stored in a
@@ -24,6 +26,10 @@ pub struct OpIdRecord {
     /// The result that a retry cannot reconstruct. Its encoding follows that of the other fields.
     #[serde(skip)]
     pub result: StoredResult,
+    /// The first bytes of the key, by which an erasure finds a number or the members in `result`. Empty for
+    /// other results, and below feature level `ERASURE`.
+    #[serde(skip)]
+    pub key_start: Bytes,
 }
 
 /// The fields by which a copy selects encoded records. Reading them allocates nothing, which matters because
@@ -74,6 +80,8 @@ pub enum StoredResult {
 const TAGGED: u8 = 0;
 const NUMBER_TAG: u8 = 0;
 const READS_TAG: u8 = 1;
+/// Precedes the start of the key, which precedes the result.
+const KEY_TAG: u8 = 2;
 
 impl StoredResult {
     /// Returns whether there is a result.
@@ -116,8 +124,34 @@ impl OpIdRecord {
         self.append_to(Vec::new()).into()
     }
 
+    /// Returns the `key_start` for the `result` of a write to `key`, in a log at feature level `level`.
+    pub(crate) fn start_of(key: &[u8], result: &StoredResult, level: FeatureLevel) -> Bytes {
+        let is_unnamed = matches!(result, StoredResult::Members(_) | StoredResult::Number(_));
+        if !is_unnamed || level < FeatureLevel::ERASURE {
+            return Bytes::new();
+        }
+        Bytes::copy_from_slice(key.get(..RESULT_KEY_BYTES_MAX).unwrap_or(key))
+    }
+
+    /// Returns whether the result may be that of a key with `prefix`.
+    pub(crate) fn may_have_result_of(&self, prefix: &[u8]) -> bool {
+        let start = &self.key_start;
+        match &self.result {
+            StoredResult::None => false,
+            StoredResult::Reads(reads) => reads.keys().any(|key| key.starts_with(prefix)),
+            StoredResult::Members(_) | StoredResult::Number(_) => {
+                let is_partial = [0, RESULT_KEY_BYTES_MAX].contains(&start.len());
+                start.starts_with(prefix) || (is_partial && prefix.starts_with(start))
+            }
+        }
+    }
+
     pub(super) fn append_to(&self, out: Vec<u8>) -> Vec<u8> {
-        self.result.append_to(record::append(out, self))
+        let mut out = record::append(out, self);
+        if !self.key_start.is_empty() {
+            out = record::append(out, &(TAGGED, KEY_TAG, &self.key_start));
+        }
+        self.result.append_to(out)
     }
 
     /// Decodes a record from postcard.
@@ -125,8 +159,12 @@ impl OpIdRecord {
     /// # Errors
     /// Fails if `bytes` is not a valid encoding of the record.
     pub fn decode(bytes: &[u8]) -> Result<Self, RecordError> {
-        let (mut decoded, rest): (Self, _) =
+        let (mut decoded, mut rest): (Self, _) =
             postcard::take_from_bytes(bytes).map_err(RecordError::body)?;
+        if let [TAGGED, KEY_TAG, body @ ..] = rest {
+            (decoded.key_start, rest) =
+                postcard::take_from_bytes(body).map_err(RecordError::body)?;
+        }
         decoded.result = StoredResult::decode(rest)?;
         Ok(decoded)
     }
@@ -166,11 +204,36 @@ mod tests {
                 context: CausalContext::from_dot(dot),
                 key_hash: u64::MAX,
                 stamp_ms: 1 << 40,
+                key_start: OpIdRecord::start_of(b"k", &result, FeatureLevel::ERASURE),
                 result,
             };
             assert_eq!(OpIdSummary::decode(&record.encode()), Ok(expected));
             assert!(OpIdSummary::decode(&record.encode()[..20]).is_err());
+            assert_eq!(OpIdRecord::decode(&record.encode()), Ok(record));
         }
+    }
+
+    #[test]
+    fn result_is_attributed_to_a_prefix_unless_its_key_rules_that_out() {
+        let has_result = |key: &str, level, prefix: &str| {
+            let result = StoredResult::Number(1);
+            let record = OpIdRecord {
+                dot: Dot::new(meridian_causal::Incarnation::from_raw(1), 1),
+                context: CausalContext::new(),
+                key_hash: 0,
+                stamp_ms: 0,
+                key_start: OpIdRecord::start_of(key.as_bytes(), &result, level),
+                result,
+            };
+            record.may_have_result_of(prefix.as_bytes())
+        };
+        let (level, long) = (FeatureLevel::ERASURE, "x".repeat(RESULT_KEY_BYTES_MAX + 9));
+
+        assert!(has_result("acme/1", level, "acme/"));
+        assert!(has_result(&long, level, &long));
+        assert!(has_result("other/1", FeatureLevel::FLOOR, "acme/"));
+        assert!(!has_result("other/1", level, "acme/"));
+        assert!(!has_result("acme", level, "acme/"));
     }
 
     #[test]

@@ -65,6 +65,7 @@ fn any_operations() -> impl Strategy<Value = Vec<(u128, OpIdRecord)>> {
             context,
             key_hash,
             stamp_ms,
+            key_start: Bytes::new(),
         };
         (id, operation)
     });

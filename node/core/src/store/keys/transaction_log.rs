@@ -57,6 +57,13 @@ impl LoggedWriteKey {
         )
     }
 
+    /// Extracts the incarnation and the slot from a storage key. Returns `None` for the key of a head.
+    pub fn slot(store_key: &[u8]) -> Option<(Incarnation, u64)> {
+        let (writer, slot) = super::key_suffix(store_key).ok()?.split_first_chunk()?;
+        let writer = Incarnation::from_raw(u64::from_be_bytes(*writer));
+        Some((writer, u64::from_be_bytes(slot.try_into().ok()?)))
+    }
+
     /// Encodes a write.
     pub fn encode_record(header: RecordHeader, write: &LoggedWrite) -> Bytes {
         record::encode(FORMAT, header, write, write.size_bytes())

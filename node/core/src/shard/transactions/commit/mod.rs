@@ -166,6 +166,7 @@ impl Applier<'_, '_, '_> {
                 key_hash: mark,
                 stamp_ms: op_id.stamp_ms,
                 result,
+                key_start: Bytes::new(),
             },
         );
     }
