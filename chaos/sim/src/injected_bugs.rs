@@ -261,6 +261,8 @@ pub enum InjectedBug {
     LeaseHandoverWithoutTime,
     /// The bounds of an increment are compared with the value before it.
     BoundsIgnoreIncrement,
+    /// An erasure does not wait until the Raft logs are compacted.
+    ErasureSkipsLogs,
 }
 
 impl InjectedBug {
@@ -337,6 +339,7 @@ impl InjectedBug {
             Self::RejectWithoutOpIdCheck => &mut bugs.reject_without_op_id_check,
             Self::LeaseHandoverWithoutTime => &mut bugs.lease_handover_without_time,
             Self::BoundsIgnoreIncrement => &mut bugs.bounds_ignore_increment,
+            Self::ErasureSkipsLogs => &mut bugs.erasure_skips_logs,
             Self::EndsStayHere => &mut bugs.counter_ttl_stays_local,
             Self::HeedRetired => &mut bugs.accept_retired_zone,
             Self::RetireWithoutComparing => &mut bugs.retire_skips_anti_entropy,

@@ -26,6 +26,9 @@ pub const MEMBERS_PREFIX: &[u8] = b"n/members/";
 /// The prefix of keys that are attached to leases, and that a backup therefore omits.
 pub const LEASED_PREFIX: &str = "n/leased/";
 
+/// The prefixes of the tenants that are erased, without and with transactions.
+pub const ERASED_PREFIXES: [&str; 2] = ["n/erased/", "x/erased/"];
+
 /// Returns the prefix of the keys that are attached to leases after `era` forced promotions. The next one makes them ordinary keys.
 pub fn leased_prefix(era: usize) -> String {
     format!("{LEASED_PREFIX}{era}/")

@@ -182,6 +182,7 @@ fn set_keyspace_id(request: &mut Request, id: KeyspaceId) {
         ShardRequest::Read(read) => read.keyspace = id,
         ShardRequest::Transact(transaction, _) => transaction.keyspace = id,
         ShardRequest::LeaseAcquire(acquire) => acquire.keyspace = id,
+        ShardRequest::Erase(request) => request.keyspace = id,
         ShardRequest::Backup(
             BackupRequest::Started { keyspace, .. } | BackupRequest::Completed { keyspace, .. },
         )

@@ -7,6 +7,7 @@ mod bounds;
 mod caches;
 mod consumers;
 mod counters;
+mod erasures;
 mod faults;
 mod inspections;
 mod key_value;
@@ -54,5 +55,6 @@ pub(crate) fn ordinary(scenario: &Scenario) -> Vec<Box<dyn Workload>> {
         Box::new(inspections::Inspections::new(scenario)),
         Box::new(leased_keys::LeasedKeys::new(scenario)),
         Box::new(consumers::Consumers::new(scenario)),
+        Box::new(erasures::Erasures::new(scenario)),
     ]
 }

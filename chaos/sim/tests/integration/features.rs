@@ -34,7 +34,13 @@ fn assert_detected(mode: Mode, bug: InjectedBug, expected: &str) {
 #[test]
 fn all_features_work_together_in_each_mode() {
     for mode in [Mode::Async, Mode::Sync, Mode::Snapshot] {
-        let mut names = vec!["inspections", "reservations", "retries", "strict-zones"];
+        let mut names = vec![
+            "erasures",
+            "inspections",
+            "reservations",
+            "retries",
+            "strict-zones",
+        ];
         if mode != Mode::Async {
             names.extend(["bounds", "leased-keys"]);
         }
@@ -47,6 +53,12 @@ fn all_features_work_together_in_each_mode() {
 #[test]
 fn bound_that_ignores_the_increment_is_detected() {
     assert_detected(Mode::Sync, InjectedBug::BoundsIgnoreIncrement, "bounds");
+}
+
+/// A group with one replica keeps no log, so the keyspace is `sync`.
+#[test]
+fn erasure_that_leaves_entries_in_the_raft_logs_is_detected() {
+    assert_detected(Mode::Sync, InjectedBug::ErasureSkipsLogs, "erasures");
 }
 
 #[test]

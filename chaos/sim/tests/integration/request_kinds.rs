@@ -2,7 +2,7 @@
 
 use meridian_core::catalog::Mode;
 use meridian_sim::run::run;
-use meridian_sim::scenario::{RunOptions, ScenarioKind, ScenarioToggle, Topology};
+use meridian_sim::scenario::{RunOptions, Scenario, ScenarioKind, ScenarioToggle, Topology};
 use meridian_sim::trace::TraceWriter;
 
 /// The enums whose variants are the kinds of requests, with their source files.
@@ -78,14 +78,16 @@ fn swarms_send_every_kind_of_request() {
             ..RunOptions::plain(seed, 20, mode)
         });
     // Only the sole replica of a zone needs a new incarnation after a rollback.
-    let runs = runs.flat_map(|options| {
-        let single_nodes = RunOptions {
-            topology: Some(Topology::THREE_BY_ONE),
-            ..options
-        };
-        let is_async = options.kind == ScenarioKind::Ordinary && options.mode == Mode::Async;
-        std::iter::once(options).chain(is_async.then_some(single_nodes))
+    let single_nodes = (1..).map(|seed| RunOptions {
+        topology: Some(Topology::THREE_BY_ONE),
+        features: ScenarioToggle::Always,
+        ..RunOptions::plain(seed, 20, Mode::Async)
     });
+    let rollbacks = single_nodes.filter(|options| {
+        let scenario = Scenario::draw(options);
+        scenario.sole_disk_loss.is_some() && !scenario.mixed_versions
+    });
+    let runs = runs.zip(rollbacks).flat_map(<[RunOptions; 2]>::from);
     assert_eq!(unsent(runs.take(72)), []);
 }
 

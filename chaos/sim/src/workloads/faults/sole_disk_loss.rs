@@ -18,6 +18,7 @@ use meridian_core::store::meta::ShardMeta;
 use crate::cluster::Cluster;
 use crate::disk::DoomedTail;
 use crate::nemesis::FaultKind;
+use crate::node::SimNode;
 use crate::rng::MS;
 use crate::violation::CheckerResult;
 use crate::workloads::port::Port;
@@ -101,6 +102,8 @@ impl SoleDiskLoss {
         machine.disk.doom(tail);
         cluster.stats.tails_lost += 1;
         cluster.crash(node, 20 * MS);
+        // The unconfirmed writes of the crash are in the lost tail, so the restart does not recover their entries.
+        drop(cluster.nodes.get_mut(node).map(SimNode::take_recovered));
         cluster.losses.wiped.push(node);
         cluster.losses.node_with_lost_tail = Some(node);
         cluster.observer.record_rollback(node, zone);
