@@ -31,6 +31,7 @@ pub mod convert;
 pub mod core_client;
 pub mod cores;
 pub mod datadir;
+pub mod erasure;
 pub mod exporter;
 mod history;
 pub mod limits;

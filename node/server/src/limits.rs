@@ -359,3 +359,9 @@ pub(crate) const PROMPT_REJECTIONS_PER_S: u32 = 100;
 
 /// The longest such delay. It is below the time after which clients give up on an attempt.
 pub(crate) const REJECTION_DELAY_MAX: Duration = Duration::from_secs(1);
+
+/// Maximum number of erasures in which a node takes part at once. Each reads the keyspace's history in every round.
+pub(crate) const ERASURES_MAX: usize = 16;
+
+/// The time for which a node must not respond before an erasure fails. It covers an ordinary restart.
+pub(crate) const ERASURE_UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(10);

@@ -6,6 +6,7 @@ use meridian_proto::FILE_DESCRIPTOR_SET;
 use meridian_proto::admin::v1::admin_server::AdminServer;
 use meridian_proto::admin::v1::backups_server::BackupsServer;
 use meridian_proto::admin::v1::diagnostics_server;
+use meridian_proto::admin::v1::erasures_server::ErasuresServer;
 use meridian_proto::admin::v1::nodes_server::NodesServer;
 use meridian_proto::admin::v1::transactions_server::TransactionsServer;
 use meridian_proto::admin::v1::usage_server::UsageServer;
@@ -18,7 +19,7 @@ use tonic_reflection::server::{Builder, Error};
 
 /// The services that reflection lists. The descriptors also contain peer.v1, which is omitted
 /// because it is served only to nodes, on another address.
-const LISTED_SERVICES: [&str; 12] = [
+const LISTED_SERVICES: [&str; 13] = [
     <KvServer<KvService>>::NAME,
     <ReadersServer<ReadersService>>::NAME,
     <AdminServer<AdminService>>::NAME,
@@ -26,6 +27,7 @@ const LISTED_SERVICES: [&str; 12] = [
     <BackupsServer<AdminService>>::NAME,
     <UsersServer<AdminService>>::NAME,
     <TransactionsServer<AdminService>>::NAME,
+    <ErasuresServer<AdminService>>::NAME,
     <UsageServer<AdminService>>::NAME,
     diagnostics_server::SERVICE_NAME,
     "grpc.health.v1.Health",

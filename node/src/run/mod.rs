@@ -37,6 +37,7 @@ use meridian_node_server::connections::{Acceptor, LimitedListener, listen_on};
 use meridian_node_server::core_client::CoreClient;
 use meridian_node_server::cores::{self, CoreContext, CoreStartError};
 use meridian_node_server::datadir::{self, DataDir, DataDirError};
+use meridian_node_server::erasure::{Eraser, spawn_keyspace_purge};
 use meridian_node_server::limits::{CONSOLE_CONNECTIONS_MAX, EXCESS_CONNECTIONS_MAX, SCRAPERS_MAX};
 use meridian_node_server::links::{LinkContext, Links};
 use meridian_node_server::memory::ClientBuffers;
@@ -49,7 +50,7 @@ use meridian_node_server::status::LocalStatus;
 use meridian_node_server::status::rebuild::RebuildState;
 use meridian_node_server::support::task::AbortOnDrop;
 use meridian_node_server::usage::NodeUsage;
-use meridian_storage::{Engine, StorageError};
+use meridian_storage::{DiskEngine, Engine, StorageError};
 use meridian_tls::{AppProtocol, TlsError};
 use thiserror::Error;
 
@@ -146,6 +147,7 @@ struct BoundListeners {
 struct RunningNode {
     calls: Arc<CoreClient>,
     engine: Arc<dyn Engine>,
+    eraser: Arc<Eraser>,
     tls: Arc<NodeTls>,
     client_buffers: Arc<ClientBuffers>,
     redis: Arc<RedisState>,
@@ -221,7 +223,7 @@ async fn serve(config: NodeConfig) -> Result<AfterStop, RunError> {
         salvage::run(&config.data, config.node.id, &config.store, error)?;
         opened = datadir::open_store(&config.data, &config.store);
     }
-    let engine: Arc<dyn Engine> = match opened {
+    let engine = match opened {
         Ok(engine) => Arc::new(engine),
         Err(error) => return damage_recovery::after_open_failure(&config, &tls, error).await,
     };
@@ -246,12 +248,12 @@ async fn serve(config: NodeConfig) -> Result<AfterStop, RunError> {
 async fn serve_store(
     config: &NodeConfig,
     dir: &Arc<DataDir>,
-    engine: &Arc<dyn Engine>,
+    engine: &Arc<DiskEngine>,
     tls: &Arc<NodeTls>,
     max_connections: ConnectionLimits,
 ) -> Result<AfterStop, RunError> {
     let listeners = BoundListeners::bind(config, max_connections, tls)?;
-    let node = RunningNode::start(config, Arc::clone(engine), tls).await?;
+    let node = RunningNode::start(config, engine, tls).await?;
     let _stored_time = monitors::stored_time::spawn(dir.time_file(), &node.calls.cluster);
     let _certificates = tls.spawn_reloader();
     let _evictions = AbortOnDrop(tokio::spawn(
@@ -283,11 +285,12 @@ async fn serve_store(
     let scrub = meridian_node_server::scrub::spawn(config.scrub, &node.calls, &node.engine, dir);
     let rebuild =
         meridian_node_server::rebuild::spawn(config.scrub.rebuild, &node.calls, &node.engine);
+    let purge = spawn_keyspace_purge(&node.eraser);
     let reason = shutdown_signals
         .wait(&node.calls.status, config.stop_delay)
         .await;
     // From here on, only the shutdown sequence may update the health status.
-    drop((history, scrub, rebuild));
+    drop((history, scrub, rebuild, purge));
     health_task.abort();
     drop(health_task.await);
     shutdown::shut_down(config, node, servers, reason).await
@@ -396,9 +399,10 @@ fn bind(
 impl RunningNode {
     async fn start(
         config: &NodeConfig,
-        engine: Arc<dyn Engine>,
+        store: &Arc<DiskEngine>,
         tls: &Arc<NodeTls>,
     ) -> Result<Self, RunError> {
+        let engine: Arc<dyn Engine> = Arc::clone(store) as _;
         let cluster = Arc::new(ClusterState::new(config));
         let status = Arc::new(LocalStatus::load(config, &cluster));
         if stored_catalog::is_absent(&*engine) && !config.joins {
@@ -428,10 +432,12 @@ impl RunningNode {
             .collect::<Result<_, _>>()?;
         let (cores, threads) = cores::start(configs, &engine, &Arc::new(context), &links)?;
 
+        let calls = Arc::new(CoreClient::new(
+            cores, links, cluster, status, metrics, usage,
+        ));
         Ok(Self {
-            calls: Arc::new(CoreClient::new(
-                cores, links, cluster, status, metrics, usage,
-            )),
+            eraser: Arc::new(Eraser::new(&calls, store, &config.data)),
+            calls,
             tls: Arc::clone(tls),
             client_buffers,
             redis: Arc::new(RedisState::new(&config.data)),

@@ -29,6 +29,7 @@ use meridian_node_server::service::{
 use meridian_proto::admin::v1::admin_server::AdminServer;
 use meridian_proto::admin::v1::backups_server::BackupsServer;
 use meridian_proto::admin::v1::diagnostics_server::DiagnosticsServer;
+use meridian_proto::admin::v1::erasures_server::ErasuresServer;
 use meridian_proto::admin::v1::nodes_server::NodesServer;
 use meridian_proto::admin::v1::transactions_server::TransactionsServer;
 use meridian_proto::admin::v1::usage_server::UsageServer;
@@ -186,6 +187,7 @@ fn admin_service(
         passwords: Arc::clone(&access.passwords),
         seed_zones: config.cluster.zones.clone().into(),
         engine: StorageHandle(Arc::clone(&node.engine)),
+        eraser: Arc::clone(&node.eraser),
         console_sessions: console,
     }
 }
@@ -229,6 +231,7 @@ fn client_services(
     .add_service(backups)
     .add_service(UsersServer::new(admin.clone()))
     .add_service(TransactionsServer::new(admin.clone()))
+    .add_service(ErasuresServer::new(admin.clone()))
     .add_service(UsageServer::new(admin.clone()))
     .add_service(DiagnosticsServer::new(DiagnosticsService::new(
         config, scraper,
@@ -290,6 +293,7 @@ fn peer_server(
         Arc::clone(&node.redis),
         handlers,
         Arc::clone(&node.engine),
+        Arc::clone(&node.eraser),
     );
     let framed = Arc::clone(&links.framed);
     let peer = PeerServer::new(links).max_decoding_message_size(LINK_MESSAGE_BYTES_MAX);

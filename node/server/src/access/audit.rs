@@ -11,6 +11,7 @@ use http_body_util::{BodyExt as _, Full, Limited};
 use meridian_proto::admin::v1 as pb;
 use meridian_proto::admin::v1::admin_server::SERVICE_NAME as ADMIN;
 use meridian_proto::admin::v1::backups_server::SERVICE_NAME as BACKUPS;
+use meridian_proto::admin::v1::erasures_server::SERVICE_NAME as ERASURES;
 use meridian_proto::admin::v1::nodes_server::SERVICE_NAME as NODES;
 use meridian_proto::admin::v1::usage_server::SERVICE_NAME as USAGE;
 use meridian_proto::admin::v1::users_server::SERVICE_NAME as USERS;
@@ -66,6 +67,7 @@ audit_targets! {
     KeyspaceAlterRequest: request => request.name, format_settings(&request.settings)?;
     KeyspaceDeleteRequest: request => request.name;
     KeyspaceUnlockRequest: request => request.name;
+    EraseRequest: request => request.keyspace, format!("prefix {}", request.prefix.escape_ascii());
     UpgradeFinishRequest: _request => "the cluster".to_owned();
     NodeAddRequest: request => request.name;
     NodeMoveRequest: request => request.name;
@@ -169,7 +171,8 @@ const fn audited_method<T: AuditTarget>(
     }
 }
 
-const AUDITED_METHODS: [AuditedMethod; 43] = [
+const AUDITED_METHODS: [AuditedMethod; 44] = [
+    audited_method::<pb::EraseRequest>(ERASURES, "Erase"),
     audited_method::<pb::MaxSizeRequest>(USAGE, "SetMaxSize"),
     audited_method::<pb::LeadersRequest>(USAGE, "SetLeaders"),
     audited_method::<pb::HistoryRequest>(USAGE, "SetHistory"),

@@ -7,6 +7,7 @@ use meridian_core::catalog::users::Permission;
 use meridian_proto::admin::v1::admin_server::SERVICE_NAME as ADMIN;
 use meridian_proto::admin::v1::backups_server::SERVICE_NAME as BACKUPS;
 use meridian_proto::admin::v1::diagnostics_server::SERVICE_NAME as DIAGNOSTICS;
+use meridian_proto::admin::v1::erasures_server::SERVICE_NAME as ERASURES;
 use meridian_proto::admin::v1::nodes_server::SERVICE_NAME as NODES;
 use meridian_proto::admin::v1::usage_server::SERVICE_NAME as USAGE;
 use meridian_proto::admin::v1::users_server::SERVICE_NAME as USERS;
@@ -148,7 +149,7 @@ impl RequiredAccess {
         match split_path(path) {
             (USERS, WHOAMI) => Self::Identity,
             (PEER, _) => Self::Node,
-            (KV | READERS, _) | (USAGE, LEASES) => Self::AnyPermission,
+            (KV | READERS | ERASURES, _) | (USAGE, LEASES) => Self::AnyPermission,
             (USAGE, method) if REPORT_METHODS.contains(&method) => Self::AnyPermission,
             (ADMIN | BACKUPS, method)
                 if CLIENT_METHODS.contains(&method) || KEYSPACE_METHODS.contains(&method) =>

@@ -83,7 +83,7 @@ impl ApiError {
     /// Creates the error for a retry of a write that was applied, but whose result is not stored here.
     pub(crate) fn result_lost(op_id: OpId) -> Self {
         let message = "the operation was applied by an earlier attempt, so do not repeat it; its result is not available, because it \
-            was applied in another zone or before an upgrade was finished";
+            was applied in another zone or before an upgrade was finished, or its key was erased";
         Self::new("RESULT_LOST", Code::Internal, message)
             .with_effect(EffectStatus::Applied)
             .with_op_id(Some(op_id))
@@ -392,6 +392,25 @@ impl ApiError {
             "parallel reads are throttled: they have reached this node's limit of {bytes_per_s} bytes per second (parts_bytes_per_s)"
         );
         Self::new("RATE_LIMITED", Code::ResourceExhausted, message).retryable()
+    }
+
+    /// Creates the error for an erasure that cannot finish because of `cause`, which `nodes` have.
+    pub(crate) fn erasure_failed(nodes: &[String], cause: &str) -> Self {
+        let message = format!(
+            "the erasure is incomplete: {cause}. Some keys may have been deleted; repeat the erasure afterwards"
+        );
+        Self::new("ERASURE_INCOMPLETE", Code::FailedPrecondition, message)
+            .with("nodes", nodes.join(","))
+            .with_effect(EffectStatus::Unknown)
+    }
+
+    /// Creates the error for an erasure in which `nodes` do not respond.
+    pub(crate) fn erasure_unreachable(nodes: &[String]) -> Self {
+        let cause = format!(
+            "cannot reach {}; bring each of these nodes back, or remove it from the cluster and wipe its disk",
+            nodes.join(", ")
+        );
+        Self::erasure_failed(nodes, &cause)
     }
 
     pub(crate) fn faults_disabled() -> Self {

@@ -40,6 +40,8 @@ const GRANT_SETTING: &str = "peer.v1.GrantSetting";
 /// The protobuf enum that says whether a failed operation took effect. It appears only in
 /// responses, so no request needs to reject it.
 const EFFECT: &str = "kv.v1.Effect";
+/// Only responses have this enum.
+const ERASE_STAGE: &str = "admin.v1.EraseStage";
 /// The sort order of `Top`. Its RPC rejects an unknown value, which `tests/real/usage_reports.rs` checks.
 const TOP_ORDER: &str = "admin.v1.TopRequest.Order";
 
@@ -199,8 +201,17 @@ fn unknown_enum_value_is_rejected_in_every_request_field() {
     let scope = RequestScope::find(&catalog, "", ZoneId(1), 0)
         .unwrap()
         .with_permissions(Permissions::all());
-    let mut covered =
-        BTreeSet::from([EFFECT, STANDING, FITNESS, GRANT_SETTING, TOP_ORDER].map(str::to_owned));
+    let mut covered = BTreeSet::from(
+        [
+            EFFECT,
+            ERASE_STAGE,
+            STANDING,
+            FITNESS,
+            GRANT_SETTING,
+            TOP_ORDER,
+        ]
+        .map(str::to_owned),
+    );
     for (enum_name, outcome) in convert_requests(&scope)
         .into_iter()
         .chain(convert_member_ops(&scope))

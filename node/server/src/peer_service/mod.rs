@@ -14,12 +14,13 @@ use meridian_proto::admin::v1::{SlowLogResponse, TopResponse};
 use meridian_proto::peer::v1::frame::Frame as Body;
 use meridian_proto::peer::v1::peer_server::Peer;
 use meridian_proto::peer::v1::{
-    Batch, Delivered, Frame, HistoryRequest, HistoryResponse, JoinRequest, JoinResponse,
-    LookRequest, LookResponse, PageHashesRequest, PageHashesResponse, RebuildRequest,
-    RedisTransactionRequest, RedisTransactionResponse, ReplicaSizesRequest, ReplicaSizesResponse,
-    ReplicasRequest, ReplicasResponse, ScriptsRequest, ScriptsResponse, SlowLogRequest,
-    SpaceRequest, SpaceResponse, StoredValueRequest, StoredValueResponse, SubscribedRequest,
-    SubscribedResponse, TopRequest, UsersRequest, UsersResponse, Welcome,
+    Batch, Delivered, EraseRoundRequest, EraseRoundResponse, Frame, HistoryRequest,
+    HistoryResponse, JoinRequest, JoinResponse, LookRequest, LookResponse, PageHashesRequest,
+    PageHashesResponse, RebuildRequest, RedisTransactionRequest, RedisTransactionResponse,
+    ReplicaSizesRequest, ReplicaSizesResponse, ReplicasRequest, ReplicasResponse, ScriptsRequest,
+    ScriptsResponse, SlowLogRequest, SpaceRequest, SpaceResponse, StoredValueRequest,
+    StoredValueResponse, SubscribedRequest, SubscribedResponse, TopRequest, UsersRequest,
+    UsersResponse, Welcome,
 };
 use meridian_storage::Engine;
 use prost::Message as _;
@@ -37,6 +38,7 @@ use crate::connections::framed::UnclaimedConnections;
 use crate::convert::wire_helpers::WireError;
 use crate::convert::{clocks, peer};
 use crate::core_client::CoreClient;
+use crate::erasure::Eraser;
 use crate::limits::LINK_MESSAGE_BYTES_MAX;
 use crate::links::chunks::ChunkDecoder;
 use crate::links::framed_reader::FramedReader;
@@ -69,6 +71,7 @@ pub struct PeerService {
     status_provider: StatusProvider,
     redis: RedisHandler,
     page_reader: PageReader,
+    eraser: Arc<Eraser>,
 }
 
 /// The peer that opened a link, with the version information from its handshake.
@@ -86,6 +89,7 @@ impl PeerService {
         redis_state: Arc<RedisState>,
         (status_provider, redis): (StatusProvider, RedisHandler),
         engine: Arc<dyn Engine>,
+        eraser: Arc<Eraser>,
     ) -> Self {
         Self {
             calls,
@@ -93,6 +97,7 @@ impl PeerService {
             status_provider,
             redis,
             page_reader: PageReader(engine),
+            eraser,
             framed: Arc::default(),
             rejection_log: Arc::default(),
         }
@@ -445,6 +450,15 @@ impl Peer for PeerService {
             requests,
             missing_nodes: Vec::new(),
         }))
+    }
+
+    async fn erase_round(
+        &self,
+        request: Request<EraseRoundRequest>,
+    ) -> Result<Response<EraseRoundResponse>, Status> {
+        Ok(Response::new(
+            self.eraser.poll_round(request.into_inner()).await,
+        ))
     }
 
     async fn stored_value(

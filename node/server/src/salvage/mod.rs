@@ -93,6 +93,17 @@ pub fn finish(path: &Path) -> io::Result<()> {
     rename_durably(&salvaged, &store)
 }
 
+/// Returns the name of a damaged store that a salvage has left in the data directory at `path`, if there is one.
+pub(crate) fn find_original(path: &Path) -> io::Result<Option<String>> {
+    for entry in fs::read_dir(path)? {
+        let name = entry?.file_name().to_string_lossy().into_owned();
+        if name.starts_with("store.original.") || name == "store.salvaging" {
+            return Ok(Some(name));
+        }
+    }
+    Ok(None)
+}
+
 fn unused_original(path: &Path) -> PathBuf {
     let mut number = 1;
     while path.join(format!("store.original.{number}")).exists() {

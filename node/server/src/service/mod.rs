@@ -39,6 +39,7 @@ use crate::access::{PasswordService, Permissions, Principal, UserDirectory};
 use crate::api_error::ApiError;
 use crate::connections::tls::NodeTls;
 use crate::core_client::CoreClient;
+use crate::erasure::Eraser;
 use crate::memory::{BufferAccount, ClientBuffers, MemoryBudget};
 use crate::redis_state::RedisState;
 use crate::reports::catch_up_progress::CatchUpReports;
@@ -119,6 +120,8 @@ pub struct AdminService {
     pub seed_zones: Arc<[meridian_core::config::ZoneSeed]>,
     /// The storage engine, whose size the status reports.
     pub engine: StorageHandle,
+    /// Runs erasures.
+    pub eraser: Arc<Eraser>,
     /// The users and roles.
     pub user_directory: UserDirectory,
     /// Hashes and verifies passwords.

@@ -110,6 +110,8 @@ pub(crate) struct ScrubTracker {
     path: PathBuf,
     interval_ms: u64,
     state: Mutex<ScrubState>,
+    /// Held during a save, so that an older state never replaces a newer one.
+    saving: tokio::sync::Mutex<()>,
     /// Wakes the scrub task when an operator starts a pass.
     pub(crate) started: Notify,
 }
@@ -174,6 +176,7 @@ impl ScrubTracker {
             path,
             interval_ms,
             state: Mutex::new(state),
+            saving: tokio::sync::Mutex::default(),
             started: Notify::new(),
         }
     }
@@ -256,13 +259,32 @@ impl ScrubTracker {
     }
 
     pub(crate) async fn save(&self) {
+        if let Err(error) = self.write_file().await {
+            tracing::warn!(%error, "cannot save the position of the scrub");
+        }
+    }
+
+    /// Removes the name of an erased key from the saved position, by starting the pass again.
+    pub(crate) async fn forget_keys(&self, prefix: &[u8], now_ms: u64) -> std::io::Result<()> {
+        // Some storage keys escape zero bytes.
+        let text = prefix.split(|byte| *byte == 0).next().unwrap_or_default();
+        let position = self.state.lock().position.clone();
+        if let Some(ScrubPosition::Checksums { from } | ScrubPosition::Replicas { from, .. }) =
+            position
+            && (text.is_empty() || from.windows(text.len()).any(|window| window == text))
+        {
+            self.start(now_ms);
+        }
+        self.write_file().await
+    }
+
+    async fn write_file(&self) -> std::io::Result<()> {
+        let _saving = self.saving.lock().await;
         let (path, state) = (self.path.clone(), self.state.lock().clone());
         let saved = tokio::task::spawn_blocking(move || {
             write_atomically(&path, &serde_json::to_vec(&state)?)
         });
-        if let Err(error) = saved.await.map_err(std::io::Error::other).flatten() {
-            tracing::warn!(%error, "cannot save the position of the scrub");
-        }
+        saved.await.map_err(std::io::Error::other).flatten()
     }
 
     /// Returns whether two other replicas agree against one of this node's.

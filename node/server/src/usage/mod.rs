@@ -26,6 +26,8 @@ mod viewer;
 
 use std::time::Duration;
 
+use meridian_core::catalog::Keyspace;
+use meridian_proto::admin::v1::ReportedKey;
 use tokio::sync::watch;
 
 pub(crate) use monitored_sizes::MonitoredSizes;
@@ -59,5 +61,14 @@ impl NodeUsage {
             rate_limits: rate_limits::RateLimits::default(),
             sizes: watch::Sender::default(),
         }
+    }
+
+    /// Forgets the requests on the keys of `keyspace` that begin with `prefix`.
+    pub(crate) fn forget_keys(&self, keyspace: &Keyspace, prefix: &[u8]) {
+        let is_erased = |key: &ReportedKey| {
+            key.name.starts_with(prefix) || (key.truncated && prefix.starts_with(&key.name))
+        };
+        self.sampler.forget_keys(is_erased);
+        self.slow_log.forget_keys(&keyspace.name, is_erased);
     }
 }

@@ -131,6 +131,17 @@ impl Sampler {
         }
     }
 
+    /// Forgets the samples with a key that `is_erased`. A closed window is shared, and is forgotten as a whole.
+    pub(super) fn forget_keys(&self, is_erased: impl Fn(&ReportedKey) -> bool) {
+        let has_key =
+            |(.., sample): &(f64, Load, Sample)| sample.keys.iter().any(|(_, key)| is_erased(key));
+        let mut windows = self.windows.lock();
+        windows.open.samples.retain(|sample| !has_key(sample));
+        windows
+            .closed
+            .retain(|window| !window.samples.iter().any(has_key));
+    }
+
     pub(super) fn closed_windows(&self) -> VecDeque<Arc<Window>> {
         self.windows.lock().closed.clone()
     }

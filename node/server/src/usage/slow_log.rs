@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use az::SaturatingAs;
-use meridian_proto::admin::v1::SlowRequest;
+use meridian_proto::admin::v1::{ReportedKey, SlowRequest};
 use meridian_proto::peer::v1::SlowLogRequest;
 use parking_lot::Mutex;
 
@@ -86,6 +86,13 @@ impl SlowLog {
             .lock()
             .by_keyspace
             .retain(|name, _| is_kept(name));
+    }
+
+    /// Forgets the requests of a keyspace whose key `is_erased`.
+    pub(super) fn forget_keys(&self, keyspace: &str, is_erased: impl Fn(&ReportedKey) -> bool) {
+        if let Some(requests) = self.entries.lock().by_keyspace.get_mut(keyspace) {
+            requests.retain(|request| !request.key.as_ref().is_some_and(&is_erased));
+        }
     }
 
     pub fn clear(&self) {

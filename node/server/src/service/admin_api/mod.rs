@@ -8,6 +8,7 @@
 mod backups;
 mod catalog_change;
 mod console_status;
+mod erasure;
 mod fault_injection;
 mod keyspace_changes;
 mod keyspace_unlock;
