@@ -99,7 +99,7 @@ pub use keys::scan::Scan;
 pub use keys::update_change::Change;
 pub use lease::{Lease, LeaseHeld, LeaseOptions, LeaseRef, LeaseShown};
 pub use node_admin::encoded_restore::{EncodedVersion, VersionEncoder};
-pub use node_admin::{Health, NodeAdmin};
+pub use node_admin::{Health, NodeAdmin, RunningErasure};
 pub use parts::{Moment, Part, PartRows, Parts, PartsQuery, RowPage};
 pub use transaction::{
     Action, ActionOutcome, Committed, Compare, KeyRange, Transaction, TransactionOutcome, Txn,

@@ -50,6 +50,8 @@ reasons! {
     DISK_LOST,
     /// The node is shutting down.
     DRAINING,
+    /// An erasure could not finish. The metadata `nodes` names the nodes that have prevented it.
+    ERASURE_INCOMPLETE,
     /// The node was started without fault injection.
     FAULTS_DISABLED,
     /// The node does not support the write's condition or overwrite mode (its

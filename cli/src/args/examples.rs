@@ -38,6 +38,12 @@ Examples:
   kv delete --prefix order/ --yes         # all keys with this prefix, without a confirmation prompt
   kv delete --all --yes                   # every key in the keyspace";
 
+pub(super) const ERASE: &str = "\
+Examples:
+  kv erase -k tickets --prefix acme/
+
+Stop all writers of the prefix first. Every node must be reachable. Backups and exports keep the keys.";
+
 pub(super) const SCAN: &str = "\
 Examples:
   kv scan --prefix order/ | while IFS=$'\\t' read -r key value; do echo \"$key\"; done

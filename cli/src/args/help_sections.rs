@@ -16,6 +16,7 @@ const SECTIONS: [(&str, &[&str]); 7] = [
             "put",
             "get",
             "delete",
+            "erase",
             "scan",
             "count",
             "ttl",

@@ -120,6 +120,17 @@ pub(crate) struct DeleteArgs {
 }
 
 #[derive(Clone, Debug, Args)]
+#[command(after_help = examples::ERASE)]
+pub(crate) struct EraseArgs {
+    /// Erase every key with this prefix
+    #[arg(long, value_parser = parse::non_empty_bytes("to erase every key, delete the keyspace"))]
+    pub(crate) prefix: OsString,
+    /// Skip the confirmation prompt. Required in scripts
+    #[arg(long)]
+    pub(crate) yes: bool,
+}
+
+#[derive(Clone, Debug, Args)]
 pub(crate) struct TtlArgs {
     #[command(flatten)]
     pub(crate) key: KeyArgs,

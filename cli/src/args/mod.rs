@@ -54,8 +54,8 @@ pub(crate) use import_export::{
     Nulls, ParseArgs, RedisSourceArgs, RowEncoding, TtlUnit,
 };
 pub(crate) use keys::{
-    ConflictsArgs, DeleteArgs, ExpireArgs, GetArgs, KeyArgs, PutArgs, RangeArgs, ResolveArgs,
-    ScanArgs, TtlArgs, WriteArgs,
+    ConflictsArgs, DeleteArgs, EraseArgs, ExpireArgs, GetArgs, KeyArgs, ListingArgs, PutArgs,
+    RangeArgs, ResolveArgs, ScanArgs, TtlArgs, WriteArgs,
 };
 pub(crate) use keyspace::{KeyspaceCommand, NewKeyspaceArgs};
 pub(crate) use keyspace_settings::SettingArgs;
@@ -206,6 +206,8 @@ pub(crate) enum ClusterCommand {
     /// Delete one key, all keys with a prefix, or all keys
     #[command(alias = "del")]
     Delete(DeleteArgs),
+    /// Remove all keys with a prefix for good. Their names and values leave the history, logs and files of every node
+    Erase(EraseArgs),
     /// List keys and values in key order
     Scan(ScanArgs),
     /// Count keys by scanning them. `kv keyspace show` has the total of a keyspace without a scan

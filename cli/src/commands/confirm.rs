@@ -46,7 +46,7 @@ pub(super) fn should_prompt(app: &App<'_>, args: ConfirmArgs) -> bool {
 }
 
 /// Prints `warning` and prompts for confirmation. Returns an error unless the user confirms.
-pub(super) async fn prompt(app: &mut App<'_>, warning: &str) -> Result<(), Failure> {
+pub(crate) async fn prompt(app: &mut App<'_>, warning: &str) -> Result<(), Failure> {
     app.out.note(&format!("{warning}. Continue? [y/N]"));
     if matches!(read_reply().await?.trim(), "y" | "Y" | "yes") {
         return Ok(());

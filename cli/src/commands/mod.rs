@@ -60,6 +60,7 @@ pub(crate) async fn run(app: &mut App<'_>, command: ClusterCommand) -> CommandRe
 
 #[expect(
     clippy::cognitive_complexity,
+    clippy::too_many_lines,
     reason = "one arm for each command, and nothing else"
 )]
 async fn dispatch(app: &mut App<'_>, command: ClusterCommand) -> CommandResult {
@@ -67,6 +68,7 @@ async fn dispatch(app: &mut App<'_>, command: ClusterCommand) -> CommandResult {
         ClusterCommand::Put(args) => keys::put_delete::put(app, *args).await,
         ClusterCommand::Get(args) => keys::get::run(app, args).await,
         ClusterCommand::Delete(args) => keys::put_delete::delete(app, args).await,
+        ClusterCommand::Erase(args) => Box::pin(keys::erase::run(app, args)).await,
         ClusterCommand::Scan(args) => keys::scan::run(app, args).await,
         ClusterCommand::Count(range) => keys::scan::count(app, range).await,
         ClusterCommand::Ttl(args) => keys::expiry::ttl(app, args).await,

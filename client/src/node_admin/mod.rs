@@ -3,6 +3,7 @@
 //! A call whose outcome is unknown is never retried.
 
 pub(crate) mod encoded_restore;
+mod erasure;
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -26,6 +27,7 @@ use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
 
 use self::encoded_restore::{EncodedRequestCodec, EncodedVersion};
+pub use self::erasure::RunningErasure;
 use crate::connection::endpoints::Endpoints;
 use crate::connection::link;
 use crate::connection::node_address::{NodeAddress, TransportSettings};

@@ -1,7 +1,7 @@
 //! Commands that read and write keys.
 //!
-//! * `put_delete`, `get`, `expiry` and `explain` operate on one key; `scan`, `delete_many` and `watch` cover
-//!   ranges of keys.
+//! * `put_delete`, `get`, `expiry` and `explain` operate on one key; `scan`, `delete_many`, `erase` and
+//!   `watch` cover ranges of keys.
 //! * `conflicts` lists the keys that have several siblings, and `resolve` replaces the siblings
 //!   with one value.
 //! * `counter` and `map` operate on the data types of the same names.
@@ -10,6 +10,7 @@ pub(super) mod collections;
 pub(super) mod conflicts;
 pub(super) mod counter;
 mod delete_many;
+pub(super) mod erase;
 pub(super) mod expiry;
 pub(super) mod explain;
 pub(super) mod get;
