@@ -61,6 +61,7 @@ const ROWS: &[(&str, &str, &str)] = &[
         OPERATORS,
     ),
     ("admin.v1.Diagnostics", "Diagnose", OPERATORS),
+    ("admin.v1.Erasures", "Erase", OPERATORS),
     ("admin.v1.Transactions", "Torn", OPERATORS),
     ("admin.v1.Usage", "Sizes Top SlowLog Leases", USERS),
     (
@@ -76,7 +77,7 @@ const ROWS: &[(&str, &str, &str)] = &[
     ),
     (
         "peer.v1.Peer",
-        "Link DataLink Join Users Look Subscribed History Scripts PageHashes Replicas Rebuild StoredValue Space RedisTransaction ReplicaSizes Top SlowLog",
+        "Link DataLink Join Users Look Subscribed History Scripts PageHashes Replicas Rebuild StoredValue Space RedisTransaction ReplicaSizes Top SlowLog EraseRound",
         NODES,
     ),
     ("grpc.health.v1.Health", "Check List Watch", ALL),

@@ -382,6 +382,15 @@ impl Cluster {
 
 impl Drop for Cluster {
     fn drop(&mut self) {
+        for index in (0..self.nodes.len()).filter(|_| std::thread::panicking()) {
+            for line in self
+                .log(index)
+                .lines()
+                .filter(|line| line.contains("ERROR"))
+            {
+                eprintln!("n{}: {line}", index + 1);
+            }
+        }
         for node in &mut self.nodes {
             if let Some(mut child) = node.child.take() {
                 drop(child.kill());

@@ -28,6 +28,8 @@ mod damaged_values;
 #[cfg(test)]
 mod disk_loss;
 #[cfg(test)]
+mod erasure;
+#[cfg(test)]
 mod framed_links;
 #[cfg(test)]
 mod grants;

@@ -58,6 +58,7 @@ async fn both_reflection_versions_list_exactly_the_client_facing_services() {
         "admin.v1.Admin",
         "admin.v1.Backups",
         "admin.v1.Diagnostics",
+        "admin.v1.Erasures",
         "admin.v1.Nodes",
         "admin.v1.Transactions",
         "admin.v1.Usage",

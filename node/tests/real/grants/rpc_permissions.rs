@@ -317,6 +317,7 @@ fn keyspace_calls() -> Vec<RpcCase> {
         ("/admin.v1.Admin/KeyspaceAlter", named.clone(), Admin),
         ("/admin.v1.Admin/KeyspaceDelete", named.clone(), Admin),
         ("/admin.v1.Admin/KeyspaceUnlock", named.clone(), Admin),
+        ("/admin.v1.Erasures/Erase", named.clone(), Admin),
         ("/admin.v1.Admin/Returned", named.clone(), ReadAll),
         ("/admin.v1.Admin/Mirror", named.clone(), ReadAll),
         ("/admin.v1.Admin/Lag", named.clone(), ReadAll),
@@ -382,7 +383,7 @@ const EMPTY_CALLS: [(&str, &str, RequiredPermission); 15] = [
     ),
     (
         "peer.v1.Peer",
-        "Link DataLink Join Users Look Subscribed History Scripts PageHashes Replicas Rebuild StoredValue Space RedisTransaction ReplicaSizes Top SlowLog",
+        "Link DataLink Join Users Look Subscribed History Scripts PageHashes Replicas Rebuild StoredValue Space RedisTransaction ReplicaSizes Top SlowLog EraseRound",
         RequiredPermission::Node,
     ),
     (
