@@ -48,7 +48,9 @@ pub use manifest::{
     LAYERS_MAX, LogPosition, Manifest, MissingKeyspace, ObjectRef, STRICT_ZONES, ShardManifest,
     key_fingerprint,
 };
-pub use member_fields::{is_reserved_field, is_reserved_key, member_field};
+pub use member_fields::{
+    is_reserved_field, is_reserved_key, member_field, visible_fields, visible_members,
+};
 pub use merge::{LayerMerger, MergeStep};
 pub use object::{EncodedObject, FrameReader, ObjectEncoder};
 pub use source_cluster::SourceCluster;

@@ -1,5 +1,6 @@
 //! Arguments of `kv backup` and `kv restore`.
 
+use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -193,7 +194,7 @@ pub(crate) struct BackupIdArgs {
 
 #[derive(Clone, Debug, Args)]
 #[command(
-    group(ArgGroup::new("target").required(true).args(["name", "all"])),
+    group(ArgGroup::new("target").required(true).args(["name", "all", "into"])),
     after_help = examples::RESTORE
 )]
 #[expect(
@@ -209,7 +210,28 @@ pub(crate) struct RestoreArgs {
     /// Restore every keyspace under its original name. Existing keyspaces with these names must be empty
     #[arg(long, conflicts_with = "keyspace")]
     pub(crate) all: bool,
-    /// Keyspace to restore when you use --as. Required if the backup contains several keyspaces
+    /// Return the keys with --prefix in this existing keyspace to the backup's state. Only the differences are written
+    #[arg(
+        long,
+        value_name = "KEYSPACE",
+        value_parser = parse::name,
+        requires = "prefix",
+        conflicts_with_all = ["PolicyArgs", "SettingArgs", "skip_space_check", "allow_unknown_names"]
+    )]
+    pub(crate) into: Option<String>,
+    /// With --into, the prefix of the keys to restore
+    #[arg(long, conflicts_with_all = ["name", "all"], value_parser = parse::non_empty_bytes("to restore a whole keyspace, use --as"))]
+    pub(crate) prefix: Option<OsString>,
+    /// Do not restore the keys with this prefix, such as those of an erased tenant. Can be repeated
+    #[arg(long, value_name = "PREFIX", value_parser = parse::non_empty_bytes("omit --exclude-prefix to restore every key"))]
+    pub(crate) exclude_prefix: Vec<OsString>,
+    /// With --into, skip the confirmation prompt. Required in scripts
+    #[arg(long, conflicts_with_all = ["name", "all"])]
+    pub(crate) yes: bool,
+    /// With --into, only count the differences
+    #[arg(long, conflicts_with_all = ["name", "all", "yes"])]
+    pub(crate) dry_run: bool,
+    /// Keyspace to read from the backup. Required for --as if the backup contains several [default for --into: the same name]
     #[arg(
         id = "keyspace",
         long = "keyspace",
@@ -229,7 +251,7 @@ pub(crate) struct RestoreArgs {
     /// Let any valid certificate read and write the data, even if the backup's cluster had users
     #[arg(long)]
     pub(crate) allow_unknown_names: bool,
-    /// With --all, create the keyspaces even if the backup has no keys to restore
+    /// With --all or --into, continue even if the backup has no keys to restore
     #[arg(long, conflicts_with = "name")]
     pub(crate) allow_empty: bool,
     #[command(flatten)]

@@ -33,12 +33,9 @@ impl ClusterCommand {
     pub(crate) fn handles_signals(&self) -> bool {
         matches!(
             self,
-            Self::Lock(_)
-                | Self::Watch(_)
-                | Self::Backup(_)
-                | Self::Restore(_)
-                | Self::Kubernetes(_)
-        ) || matches!(self, Self::Import(import) if import.creation.create)
+            Self::Lock(_) | Self::Watch(_) | Self::Backup(_) | Self::Kubernetes(_)
+        ) || matches!(self, Self::Restore(restore) if restore.into.is_none())
+            || matches!(self, Self::Import(import) if import.creation.create)
     }
 
     /// Returns whether the command is an import or export. If interrupted, these commands save

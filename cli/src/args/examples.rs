@@ -130,6 +130,7 @@ Examples:
   kv restore /var/backups/shop -k orders --as orders_before     # restore next to the live keyspace
   kv restore /var/backups/shop --all                            # restore everything into a new cluster
   kv restore /var/backups/shop -k orders --as orders_before --at 2026-12-22T14:05:00Z
+  kv restore /var/backups/shop --prefix acme/ --into orders     # undo the later changes of one tenant
 
 A restored keyspace has the settings stored in the backup, unless you override them with options such
 as --zones and --mode.";

@@ -242,7 +242,7 @@ pub(crate) enum ClusterCommand {
     /// Create and manage backups in a directory or an S3 bucket
     #[command(subcommand)]
     Backup(Box<BackupCommand>),
-    /// Restore keyspaces from a backup. Restore one keyspace under a new name, or all of them into a new cluster
+    /// Restore keyspaces from a backup. Restore one under a new name, all of them into a new cluster, or one prefix in place
     Restore(Box<RestoreArgs>),
     /// Show each stored version of a key. The output includes where it was written and which zones have received it
     Explain(KeyArgs),

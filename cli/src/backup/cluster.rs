@@ -106,6 +106,22 @@ pub(super) async fn zone_client(
     app.clients.client(&settings).await
 }
 
+/// Returns a client for the keyspace `name` in its preferred zone, and the keyspace's policy.
+pub(crate) async fn keyspace_client(
+    app: &mut App<'_>,
+    name: &str,
+) -> Result<(Client, wire::Policy), Failure> {
+    let nearest = app.client().await?;
+    let cluster = ClusterOverview::fetch(&nearest.admin()).await?;
+    let keyspace = cluster.select_keyspaces(&[name.to_owned()])?.pop();
+    let policy = keyspace
+        .and_then(|keyspace| keyspace.policy)
+        .unwrap_or_default();
+
+    let zone = preferred_zone(&policy, &nearest.zone());
+    Ok((zone_client(app, &zone, name).await?, policy))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -33,13 +33,15 @@ mod verify_restore;
 mod view_reader;
 mod zone_nodes;
 
+pub(crate) use cluster::keyspace_client;
+pub(crate) use create::await_zones::wait_for_all as await_zones;
 pub(crate) use create::run as create;
 pub(crate) use encryption::keygen;
 pub(crate) use prune::run as prune;
 pub(crate) use rehearse::run as rehearse;
 pub(crate) use restore::{
-    HiddenKeyspace, KeyspaceLoader, LoadOptions, RestoredSettings, ShardSource, TargetCluster,
-    TtlPolicy, explain_abandoned, report_pauses, run as restore,
+    BackedUpKey, BackedUpPrefix, HiddenKeyspace, KeyspaceLoader, LoadOptions, RestoredSettings,
+    ShardSource, TargetCluster, TtlPolicy, explain_abandoned, report_pauses, run as restore,
 };
 pub(crate) use selector::BackupSelector;
 pub(crate) use show::{list, show, verify};
@@ -69,7 +71,7 @@ pub(crate) fn conclude(printed: Result<(), Failure>, outcome: CommandResult) -> 
 }
 
 /// Creates a progress bar that counts keys. The bar is hidden if progress output is disabled.
-fn progress_bar(out: &OutputStreams) -> ProgressBar {
+pub(crate) fn progress_bar(out: &OutputStreams) -> ProgressBar {
     let bar = ProgressBar::no_length();
     if !out.progress {
         bar.set_draw_target(ProgressDrawTarget::hidden());

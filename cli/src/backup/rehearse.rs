@@ -70,6 +70,7 @@ pub(crate) async fn run(app: &mut App<'_>, args: BackupRehearseArgs) -> CommandR
             ));
         }
         let plan = RestorePlan {
+            keys: super::restore::KeyFilter::default(),
             from,
             settings: super::RestoredSettings::resolve(
                 from,

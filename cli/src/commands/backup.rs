@@ -1,12 +1,17 @@
-//! Dispatches `kv backup` and `kv restore` to their implementation in `crate::backup`.
+//! Dispatches `kv backup` and `kv restore` to their implementations.
 
 use super::confirm;
 use crate::app::App;
-use crate::args::BackupCommand;
-use crate::backup;
+use crate::args::{BackupCommand, RestoreArgs};
 use crate::exit::CommandResult;
+use crate::{backup, transfer};
 
-pub(crate) use crate::backup::restore;
+pub(crate) async fn restore(app: &mut App<'_>, args: RestoreArgs) -> CommandResult {
+    match args.into.clone() {
+        Some(keyspace) => Box::pin(transfer::restore_prefix(app, keyspace, args)).await,
+        None => Box::pin(backup::restore(app, args)).await,
+    }
+}
 
 pub(crate) async fn run(app: &mut App<'_>, command: BackupCommand) -> CommandResult {
     match command {

@@ -11,16 +11,16 @@ use std::io::IsTerminal as _;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use az::SaturatingAs;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use indicatif::ProgressBar;
-use meridian_client::{Client, DEFAULT_KEYSPACE, Entry, FieldSelection, ReadOptions, ScanQuery};
+use meridian_client::{Client, DEFAULT_KEYSPACE, Entry, ReadOptions, ScanQuery};
 use serde_json::json;
 
 use super::export_destination::{ExportDestination, part_file_path};
-use super::records::{Record, RecordMembers, file_footer, file_header, write_record};
+use super::live_records::{PAGE_KEYS, read_part, records_of};
+use super::records::{Record, file_footer, file_header, write_record};
 use super::resume::{ExportProgress, KeyspaceIdentity, ResumeFile, is_stream};
 use super::source::{AmbiguityDetector, END_OF_EXPORT};
 use super::table_hazards::TableHazards;
@@ -30,7 +30,6 @@ use crate::exit::{CommandResult, CommandStatus, Failure};
 use crate::human_format;
 use crate::output_streams::escape_controls;
 
-const PAGE_KEYS: u32 = 1000;
 const SAVE_INTERVAL: Duration = Duration::from_millis(500);
 
 pub(crate) async fn run(app: &mut App<'_>, args: ExportArgs) -> CommandResult {
@@ -222,30 +221,11 @@ impl ExportRun {
         let mut last_key = None;
         for entry in &page {
             self.progress.in_conflict += u64::from(entry.in_conflict());
-            let siblings = entry.values().count().saturating_as::<u32>();
-            let live = entry.siblings.iter().enumerate();
-            let live = live.filter(|(_, sibling)| !sibling.deleted);
-            for (sibling, (index, version)) in (1..).zip(live) {
-                let expiry = entry.expiry(index);
-                self.progress.expiring += u64::from(expiry.is_some());
-                let collection = entry.collection(index);
-                self.progress.maps += u64::from(entry.map(index).is_some() || collection.is_some());
-                let record = Record {
-                    key: entry.key.clone(),
-                    value: version.value.clone(),
-                    fields: entry.map(index).map(|map| map.fields.clone()),
-                    part: 0,
-                    members: collection.map(|collection| RecordMembers {
-                        collection: collection.r#type(),
-                        members: collection.members.clone(),
-                        index: 0,
-                    }),
-                    sibling: (sibling, siblings),
-                    expires_at_ms: expiry.map(|expiry| expiry.at_ms),
-                };
-                if entry.map(index).is_some_and(|map| !map.is_complete())
-                    || collection.is_some_and(|collection| collection.members.is_empty())
-                {
+            for (record, is_large) in records_of(entry) {
+                self.progress.expiring += u64::from(record.expires_at_ms.is_some());
+                self.progress.maps +=
+                    u64::from(record.fields.is_some() || record.members.is_some());
+                if is_large {
                     self.flush(app, &std::mem::take(&mut lines), last_key.take())?;
                     self.write_large_map(app, record).await?;
                     continue;
@@ -300,7 +280,7 @@ impl ExportRun {
         let mut from = Some(Bytes::new());
         while let Some(first) = from {
             let has_content;
-            (has_content, from) = self.read_part(&mut record, first).await?;
+            (has_content, from) = read_part(&self.client, &self.read, &mut record, first).await?;
             if has_content {
                 record.part += 1;
                 let mut line = Vec::new();
@@ -311,40 +291,6 @@ impl ExportRun {
             }
         }
         Ok(())
-    }
-
-    /// Replaces the fields or members of `record` by the page that starts at `from`. Returns whether it has
-    /// any, and the start of the next page.
-    async fn read_part(
-        &self,
-        record: &mut Record,
-        from: Bytes,
-    ) -> Result<(bool, Option<Bytes>), Failure> {
-        let Some(part) = &mut record.members else {
-            let page = self
-                .client
-                .read_fields(
-                    &record.key,
-                    &FieldSelection::page(from, PAGE_KEYS),
-                    &self.read,
-                )
-                .await?;
-            return Ok((!record.fields.insert(page.map.fields).is_empty(), page.next));
-        };
-        let page = self
-            .client
-            .member_page(&record.key, from, PAGE_KEYS, &self.read)
-            .await?;
-        let page = page
-            .filter(|page| page.r#type() == part.collection)
-            .unwrap_or_default();
-        if part.collection == meridian_client::collections::CollectionType::List {
-            part.index = part
-                .index
-                .saturating_add(part.members.len().saturating_as::<u32>());
-        }
-        part.members = page.members;
-        Ok((!part.members.is_empty(), page.next))
     }
 
     /// Syncs the partial output to disk and then saves the progress, so that the resume file never

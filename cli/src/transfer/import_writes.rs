@@ -103,40 +103,55 @@ impl PendingWrite {
         client: Client,
         reservation: WindowReservation,
     ) -> BoxFuture<'static, WriteAttemptResult> {
-        self.attempts += 1;
         async move {
-            if !self.backoff.is_zero() {
-                tokio::time::sleep(self.backoff).await;
-            }
-            let options = WriteOptions {
-                intent: self.intent.clone(),
-                ttl: remaining_ttl(&self.record).filter(|_| !self.is_delete),
-                op_id: self.op_id,
-                ..WriteOptions::default()
-            };
-            let (key, value) = (self.record.key.clone(), self.record.value.clone());
-            let started_at = Instant::now();
-            let result = match (&self.record.fields, self.record.expires_at_ms) {
-                // Boxed, so that the future of every plain put is not as large as these.
-                _ if self.is_delete => Box::pin(client.delete(key, &options)).await.map(drop),
-                _ if self.record.members.is_some() => {
-                    Box::pin(self.put_members(&client, options)).await
-                }
-                (Some(_), _) => Box::pin(self.put_map(&client, options)).await,
-                (None, Some(at_ms)) => {
-                    let put = client.put_until((key, value), at_ms, &options);
-                    put.await.map(drop)
-                }
-                (None, None) => client.put(key, value, &options).await.map(drop),
-            };
+            let (latency, result) = self.write(&client).await;
             WriteAttemptResult {
-                latency: started_at.elapsed(),
+                latency,
                 pending: self,
                 reservation,
                 result,
             }
         }
         .boxed()
+    }
+
+    /// Writes the record, and retries while the cluster is congested.
+    pub(super) async fn store(mut self, client: &Client) -> Result<(), Error> {
+        loop {
+            match self.write(client).await.1 {
+                Err(error) if self.can_retry(&error) => self = self.into_retry(&error),
+                result => return result,
+            }
+        }
+    }
+
+    /// Makes one attempt after the backoff. Returns its latency and its result.
+    async fn write(&mut self, client: &Client) -> (Duration, Result<(), Error>) {
+        self.attempts += 1;
+        if !self.backoff.is_zero() {
+            tokio::time::sleep(self.backoff).await;
+        }
+
+        let options = WriteOptions {
+            intent: self.intent.clone(),
+            ttl: remaining_ttl(&self.record).filter(|_| !self.is_delete),
+            op_id: self.op_id,
+            ..WriteOptions::default()
+        };
+        let (key, value) = (self.record.key.clone(), self.record.value.clone());
+        let started_at = Instant::now();
+        let result = match (&self.record.fields, self.record.expires_at_ms) {
+            // Boxed, so that the future of every plain put is not as large as these.
+            _ if self.is_delete => Box::pin(client.delete(key, &options)).await.map(drop),
+            _ if self.record.members.is_some() => Box::pin(self.put_members(client, options)).await,
+            (Some(_), _) => Box::pin(self.put_map(client, options)).await,
+            (None, Some(at_ms)) => {
+                let put = client.put_until((key, value), at_ms, &options);
+                put.await.map(drop)
+            }
+            (None, None) => client.put(key, value, &options).await.map(drop),
+        };
+        (started_at.elapsed(), result)
     }
 
     /// Writes the remaining fields of a map, in as many writes as they need. With the default intent

@@ -1,5 +1,5 @@
 //! The `kv import` and `kv export` commands, which copy records between a keyspace and a file,
-//! or from a running Redis.
+//! or from a running Redis, and `kv restore --into`, which copies them from a backup.
 
 mod create;
 mod create_hint;
@@ -13,6 +13,8 @@ mod import_preview;
 mod import_run;
 mod import_stats;
 mod import_writes;
+mod live_records;
+mod prefix_restore;
 mod records;
 mod redis;
 mod resume;
@@ -25,6 +27,7 @@ mod round_trip_tests;
 
 pub(crate) use export::run as export;
 pub(crate) use import::run as import;
+pub(crate) use prefix_restore::run as restore_prefix;
 
 use std::path::Path;
 

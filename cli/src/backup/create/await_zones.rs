@@ -14,11 +14,11 @@ use crate::settings::ConnectionSettings;
 const CATCH_UP_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// A zone whose latest writes may be missing from the backup, and the reason.
-pub(super) type UnconfirmedZone = (String, Error);
+pub(crate) type UnconfirmedZone = (String, Error);
 
 /// Waits until the zone of `local` has every write that `zones` had at the time of the call.
 /// Returns the zones for which this could not be confirmed.
-pub(super) async fn wait_for_all(
+pub(crate) async fn wait_for_all(
     settings: &ConnectionSettings,
     local: &Client,
     keyspace: &str,

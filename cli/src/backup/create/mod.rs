@@ -9,7 +9,7 @@
 //! ```
 
 mod all_keyspaces;
-mod await_zones;
+pub(super) mod await_zones;
 mod backup_done;
 mod cut_copier;
 mod keyspace;

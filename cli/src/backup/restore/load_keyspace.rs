@@ -2,18 +2,20 @@
 //!
 //! Invariant: a load succeeds only if the data that was read matches the manifest.
 
+use std::sync::atomic::{AtomicU64, Ordering};
+
 use az::SaturatingAs;
 use indicatif::ProgressBar;
-use meridian_backup::{ContentDigest, EntryStats, KeyspaceManifest};
+use meridian_backup::{EntryStats, KeyspaceManifest};
 use meridian_client::proto::admin::v1::BackupEntry;
 
+use super::backup_shard::BackupShard;
 use super::hidden_keyspace::HiddenKeyspace;
 use super::keyspace_loader::{KeyspaceLoader, LoadOptions, ShardSource};
 use super::load_stats::LoadStats;
 use super::plans::RestorePlan;
 use super::target_cluster::TargetCluster;
 use crate::backup::dest::BackupDestination;
-use crate::backup::shard_reader::{ShardReader, digest_mismatch};
 use crate::exit::Failure;
 
 /// A restored keyspace that has received all its data, but is still hidden from clients.
@@ -21,6 +23,8 @@ pub(in crate::backup) struct LoadedKeyspace<'a> {
     pub(in crate::backup) from: &'a KeyspaceManifest,
     pub(in crate::backup) hidden: HiddenKeyspace,
     pub(in crate::backup) stats: LoadStats,
+    /// The number of keys that `--exclude-prefix` has left out.
+    pub(in crate::backup) excluded: u64,
 }
 
 /// Creates a keyspace for each of `plans`, hidden from clients, and loads its data from the backup.
@@ -60,54 +64,40 @@ pub(in crate::backup) async fn load<'a>(
         }
 
         let loader = KeyspaceLoader::prepare(target, &hidden, options, bar).await?;
-        let stats = loader
-            .load(|shard| Ok(BackupShard::open(dest, from, shard)))
-            .await?;
+        let excluded: Vec<AtomicU64> = (0..shards).map(|_| AtomicU64::default()).collect();
+        let open = |number: u32| {
+            Ok(CountedShard {
+                shard: BackupShard::open(dest, from, number, &plan.keys),
+                excluded: excluded
+                    .get(number.saturating_as::<usize>())
+                    .expect("every shard has a counter"),
+            })
+        };
+        let stats = loader.load(open).await?;
         loaded.push(LoadedKeyspace {
             from,
             hidden,
             stats,
+            excluded: excluded.into_iter().map(AtomicU64::into_inner).sum(),
         });
     }
     Ok(loaded)
 }
 
-/// Reads one shard of a backup, and checks it against the manifest.
-struct BackupShard<'a> {
-    keyspace: &'a str,
-    number: u32,
-    reader: ShardReader<'a>,
-    expected: Option<ContentDigest>,
-    stats: EntryStats,
+/// A shard that reports its excluded keys. It may be read more than once.
+struct CountedShard<'a> {
+    shard: BackupShard<'a>,
+    excluded: &'a AtomicU64,
 }
 
-impl<'a> BackupShard<'a> {
-    fn open(dest: &'a BackupDestination, from: &'a KeyspaceManifest, number: u32) -> Self {
-        let shard = from.shards.get(number.saturating_as::<usize>());
-        let shard = shard.expect("the keyspace has as many shards as its backup");
-        Self {
-            keyspace: &from.name,
-            number,
-            reader: ShardReader::new(dest, shard),
-            expected: shard.digest,
-            stats: EntryStats::default(),
-        }
-    }
-}
-
-impl ShardSource for BackupShard<'_> {
+impl ShardSource for CountedShard<'_> {
     async fn next(&mut self) -> Result<Option<BackupEntry>, Failure> {
-        let entry = self.reader.next().await?;
-        Ok(entry.inspect(|entry| self.stats.add(entry)))
+        self.shard.next().await
     }
 
     fn finish(self) -> Result<EntryStats, Failure> {
-        if self
-            .expected
-            .is_some_and(|digest| digest != self.stats.digest)
-        {
-            return Err(digest_mismatch(self.keyspace, self.number));
-        }
-        Ok(self.stats)
+        self.excluded
+            .store(self.shard.skipped_keys, Ordering::Relaxed);
+        self.shard.finish()
     }
 }

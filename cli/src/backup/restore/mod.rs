@@ -9,7 +9,10 @@
 //!
 //! `kv import --create` takes the same steps, through `TargetCluster` and `KeyspaceLoader`.
 
+mod backed_up_prefix;
+mod backup_shard;
 mod hidden_keyspace;
+mod key_filter;
 mod keyspace_loader;
 mod load_keyspace;
 mod load_stats;
@@ -32,7 +35,9 @@ use std::time::Instant;
 
 use meridian_backup::Manifest;
 
+pub(crate) use self::backed_up_prefix::{BackedUpKey, BackedUpPrefix};
 pub(crate) use self::hidden_keyspace::HiddenKeyspace;
+pub(crate) use self::key_filter::KeyFilter;
 pub(crate) use self::keyspace_loader::{KeyspaceLoader, LoadOptions, ShardSource};
 use self::load_keyspace::LoadedKeyspace;
 pub(super) use self::load_keyspace::load;
@@ -70,11 +75,7 @@ pub(crate) async fn run(app: &mut App<'_>, args: RestoreArgs) -> CommandResult {
     Box::pin(check_target(app, &target, &plans, &args)).await?;
     let options = LoadOptions {
         operation: "restore",
-        ttl_policy: if args.keep_expired {
-            TtlPolicy::KeepExpired
-        } else {
-            TtlPolicy::SkipExpired
-        },
+        ttl_policy: TtlPolicy::of(args.keep_expired),
         has_digests: false,
     };
     let bar = super::progress_bar(app.out);
@@ -105,6 +106,10 @@ pub(crate) async fn run(app: &mut App<'_>, args: RestoreArgs) -> CommandResult {
         }
     };
 
+    if !args.exclude_prefix.is_empty() && restored.iter().all(|loaded| loaded.excluded == 0) {
+        app.out
+            .hint("warning: no key in the backup matches --exclude-prefix");
+    }
     let printed = report::print(app, &manifest, args.at.at, &restored, started_at.elapsed());
     let outcome = match (grants_kept, report::warn_excluded_zones(app, &plans)) {
         (false, _) => Err(Failure::some_failed()),

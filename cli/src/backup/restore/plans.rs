@@ -5,6 +5,7 @@ use meridian_client::proto::admin::v1 as wire;
 
 use super::super::cluster::{self, ClusterOverview};
 use super::super::dest::BackupDestination;
+use super::key_filter::KeyFilter;
 use super::replication_policy;
 use super::settings::RestoredSettings;
 use super::target_cluster::TargetCluster;
@@ -26,6 +27,7 @@ pub(in crate::backup) struct RestorePlan<'a> {
     pub(in crate::backup) name: String,
     pub(in crate::backup) policy: wire::Policy,
     pub(in crate::backup) settings: RestoredSettings,
+    pub(in crate::backup) keys: KeyFilter,
     /// The zones that were left out of the restored keyspace's replication policy because they are
     /// unreachable. The user can add them later.
     pub(in crate::backup) excluded_zones: Vec<String>,
@@ -160,6 +162,7 @@ pub(super) fn build<'a>(
                 &policy.zones,
             )?,
             name: name.to_owned(),
+            keys: KeyFilter::of(args),
             policy,
             excluded_zones: excluded.unwrap_or_default(),
         })
@@ -171,8 +174,8 @@ pub(super) fn build<'a>(
     all.map(|from| plan(from, &from.name)).collect()
 }
 
-/// Returns the single keyspace to restore under a new name (`--as`).
-fn single_keyspace<'a>(
+/// Returns the keyspace of the backup that `--as` or `--into` reads.
+pub(super) fn single_keyspace<'a>(
     args: &RestoreArgs,
     manifest: &'a Manifest,
 ) -> Result<&'a KeyspaceManifest, Failure> {

@@ -43,6 +43,7 @@ pub(super) fn print(
                 "zones_not_heard": from.zones_not_heard,
                 "keys": loaded.stats.keys,
                 "expired": loaded.stats.filtered.expired,
+                "excluded": loaded.excluded,
                 // A restore keeps every conflicting value.
                 "lost": 0,
                 "leased": loaded.stats.source.counts.leased,
@@ -70,6 +71,12 @@ pub(super) fn print(
         if let Some(gap) = gap(loaded) {
             let (name, gap) = (&loaded.hidden.name, human_format::age(gap));
             app.out.line(&format!("keyspace {name} has the state of {gap} before the requested time; later writes are not restored"))?;
+        }
+        if loaded.excluded > 0 {
+            let (name, keys) = (&loaded.hidden.name, human_format::keys(loaded.excluded));
+            app.out.line(&format!(
+                "--exclude-prefix left {keys} out of keyspace {name}"
+            ))?;
         }
         for hint in difference_hints(loaded) {
             app.out.hint(&hint);

@@ -23,6 +23,16 @@ pub(crate) enum TtlPolicy {
     KeepExpiringWithin(u64),
 }
 
+impl TtlPolicy {
+    pub(super) const fn of(keep_expired: bool) -> Self {
+        if keep_expired {
+            Self::KeepExpired
+        } else {
+            Self::SkipExpired
+        }
+    }
+}
+
 /// Which of a key's concurrent versions the restored keyspace returns to readers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ConflictMode {
