@@ -27,6 +27,8 @@ from cost_cluster import Processes, Usage
 KEYS_DEFAULT = 200_000
 CONVERGENCE_TIMEOUT_S = 60
 IMPORT = ("import", "records.tsv", "--header", "no")
+# Of a million keys, 11,111 have this prefix.
+TENANT = "record-10"
 
 
 class Records:
@@ -37,11 +39,20 @@ class Records:
         self.first_digests: dict[str, tuple[str, int]] = {}
 
         values, self.checksum = random.Random(1), 0
+        self.tenant_hashes: list[int] = []
         with (cluster.directory / "records.tsv").open("w") as file:
             for number in range(keys):
                 key, value = f"record-{number}", base64.b64encode(values.randbytes(value_bytes)).decode()[:value_bytes]
                 file.write(f"{key}\t{value}\n")
                 self.checksum += hash((key, value))
+                if key.startswith(TENANT):
+                    self.tenant_hashes.append(hash((key, value)))
+
+    def remove_tenant(self) -> None:
+        self.keys -= len(self.tenant_hashes)
+        self.checksum -= sum(self.tenant_hashes)
+        self.tenant_hashes.clear()
+        self.first_digests.clear()
 
     def _zone_digests(self, keyspace: str) -> list[tuple[str, int]]:
         result = self.cluster.try_kv("-k", keyspace, "--json", "digest")
@@ -151,8 +162,8 @@ class Benchmark:
 
     def _delete(self, keyspace: str) -> None:
         self.kv("keyspace", "delete", keyspace, "--yes")
-        # The nodes erase the data in the background, which must not count toward the next operation.
-        time.sleep(3)
+        # The nodes delete and purge the data in the background, which must not count toward the next operation.
+        time.sleep(13)
         self.cluster.await_compactions()
 
     def import_by_puts(self) -> None:
@@ -183,6 +194,22 @@ class Benchmark:
         with self.measure("restore", "restored", by_export=True):
             self.kv("restore", "backup", "-k", "default", "--as", "restored")
         self._delete("restored")
+
+    def restore_prefix(self) -> None:
+        if not (self.cluster.directory / "backup").exists():
+            self._create_backup()
+        self.kv("delete", "--prefix", TENANT, "--yes")
+        # A digest covers the ids of the writes.
+        self.records.first_digests.clear()
+
+        with self.measure("restore-prefix", by_export=True):
+            self.kv("restore", "backup", "--prefix", TENANT, "--into", "default", "--yes")
+
+    def erase(self) -> None:
+        self.cluster.await_compactions()
+        with self.measure("erase", by_export=True):
+            self.kv("erase", "--prefix", TENANT, "--yes")
+            self.records.remove_tenant()
 
     def add_node(self) -> None:
         address = self.cluster.address
@@ -217,6 +244,7 @@ OPERATIONS: dict[str, Callable[[Benchmark], None]] = {
     "first-import": Benchmark.first_import,
     "backup": Benchmark.backup,
     "restore": Benchmark.restore,
+    "restore-prefix": Benchmark.restore_prefix,
     "add-node": Benchmark.add_node,
     "rebuild": lambda benchmark: benchmark.rebuild("rebuild", "async"),
     "alter-sync": lambda benchmark: benchmark.change_mode("async", "sync"),
@@ -225,6 +253,7 @@ OPERATIONS: dict[str, Callable[[Benchmark], None]] = {
     "mirror": lambda benchmark: benchmark.rebuild("mirror", "snapshot"),
     "alter-async": lambda benchmark: benchmark.change_mode("snapshot", "async"),
     "split": Benchmark.split,
+    "erase": Benchmark.erase,
 }
 
 

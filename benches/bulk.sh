@@ -7,6 +7,7 @@
 # first-import    kv import --create of the same file, into a new async keyspace; skipped if kv has no --create
 # backup          a full backup, for comparison
 # restore         kv restore into three zones
+# restore-prefix  kv restore --into of a deleted prefix, which has about 1 % of a million keys
 # add-node        a node joins zone z1 and the old one is drained, so one copy moves by Raft snapshots
 # rebuild         the node of z3 is wiped, and refills the async keyspace from other zones
 # alter-sync      async to sync
@@ -15,6 +16,7 @@
 # mirror          the node of z3 is wiped, and makes its first mirror copy
 # alter-async     snapshot to async
 # split           5 shards to 15, in async mode
+# erase           kv erase of that prefix
 #
 # OPERATIONS    the operations to run after the import, in order, separated by spaces
 # VALUE_BYTES   the size of a value
