@@ -152,6 +152,9 @@ pub struct ConfigurableLimits {
     pub snapshot_page_bytes: usize,
     /// The number of such pages that a bulk copy collects into one table.
     pub table_pages: usize,
+    /// The keys that a core adds to unfinished indexes per tick. Only the simulator changes it, so that its builds need
+    /// several steps.
+    pub index_build_keys: usize,
 }
 
 impl ConfigurableLimits {
@@ -188,6 +191,7 @@ impl Default for ConfigurableLimits {
             changed_keys_bytes: 32 << 20,
             snapshot_page_bytes: crate::limits::SNAPSHOT_PAGE_BYTES_MAX,
             table_pages: crate::limits::TABLE_PAGES,
+            index_build_keys: crate::limits::INDEX_BUILD_KEYS_PER_TICK,
         }
     }
 }
@@ -385,6 +389,8 @@ pub struct InjectedBugs {
     pub ready_on_wrong_parent: BugSwitch,
     /// The bugs in follower commit, quorum reads and read leases.
     pub fast_path: FastPathBugs,
+    /// The bugs in secondary indexes.
+    pub indexes: IndexBugs,
     /// Not a bug: maps of a few fields count as large, so that the simulator's few fields exercise the
     /// member index and clears.
     pub tiny_collections: BugSwitch,
@@ -474,6 +480,29 @@ pub struct WitnessBugs {
     pub starves: BugSwitch,
     /// A witness discards entries that only one data zone has.
     pub drops_early: BugSwitch,
+}
+
+/// The injected bugs in secondary indexes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct IndexBugs {
+    /// Of a key's siblings, only the last-writer-wins winner has entries.
+    pub only_winner: BugSwitch,
+    /// A query returns the key of every entry.
+    pub unchecked_candidates: BugSwitch,
+    /// A map keeps its entries after a clear.
+    pub ignore_clears: BugSwitch,
+    /// A write deletes entries although a surviving sibling is unreadable.
+    pub delete_despite_damage: BugSwitch,
+    /// Writes do not maintain an unfinished index.
+    pub ignore_writes_in_build: BugSwitch,
+    /// An unfinished index serves queries.
+    pub serve_unfinished: BugSwitch,
+    /// A shard takes its indexes from an older catalog.
+    pub follow_stale_catalog: BugSwitch,
+    /// A load adds no entries.
+    pub load_omits_entries: BugSwitch,
+    /// A query misses the writes that a snapshot has only in its overlay.
+    pub overlay_omits_entries: BugSwitch,
 }
 
 /// The injected bugs in follower commit, quorum reads and read leases.

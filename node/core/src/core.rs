@@ -85,6 +85,8 @@ pub struct Core {
     pub(crate) groups_in_turn: Vec<GroupId>,
     /// The number of expired versions and tombstones that may still be cleaned up in this tick.
     pub(crate) cleanup_budget: usize,
+    /// The number of keys that may still be added to unfinished indexes in this tick.
+    pub(crate) index_budget: usize,
     /// The disk space that each group may use in this tick for members and zones that are behind.
     pub(crate) catch_up_bytes: u64,
     /// The work that each anti-entropy round may do at a time in this tick.
@@ -152,6 +154,7 @@ impl Core {
             groups_in_turn: Vec::new(),
             cleanup_budget: 0,
             anti_entropy_share: WorkShare::default(),
+            index_budget: 0,
             catch_up_bytes: 0,
             snapshots: SnapshotSenders::default(),
             awaiting_background: BTreeSet::new(),

@@ -302,6 +302,9 @@ pub enum Error {
         /// Names the keyspace's zones.
         message: String,
     },
+    /// The state that a query reads does not have the complete index.
+    #[error("the index is still being built here; to see the progress: kv index list")]
+    IndexBuilding,
 }
 
 /// Formats a replica's staleness for an error message. Returns an empty string if it is unknown.
@@ -333,6 +336,7 @@ impl Error {
             Self::Overloaded { .. } => "OVERLOADED",
             Self::DiskFull => "DISK_FULL",
             Self::OutOfBounds { .. } => "OUT_OF_BOUNDS",
+            Self::IndexBuilding => "INDEX_BUILDING",
             Self::QuotaExceeded { .. } => "QUOTA_EXCEEDED",
             Self::TooLarge { .. } => "TOO_LARGE",
             Self::InvalidArgument { .. } | Self::ZoneNotServed { .. } => "INVALID_ARGUMENT",
@@ -412,6 +416,7 @@ impl Error {
             | Self::SessionLost
             | Self::ZonesShort { .. }
             | Self::LevelUnsupported { .. }
+            | Self::IndexBuilding
             | Self::RateLimited { .. } => EffectStatus::None,
         }
     }
@@ -451,6 +456,7 @@ impl Error {
             | Self::DiskLost
             | Self::KeyspaceMoving
             | Self::Stale { .. }
+            | Self::IndexBuilding
             | Self::RateLimited { .. } => true,
             Self::VersionMismatch { .. }
             // Zones can be unreachable for any length of time, so a client should wait only by

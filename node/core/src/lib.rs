@@ -42,6 +42,7 @@ mod format;
 #[cfg(any(test, feature = "injected-bugs"))]
 pub mod format_samples;
 pub mod ids;
+pub mod indexes;
 mod leader;
 mod leases;
 pub mod limits;

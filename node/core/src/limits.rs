@@ -449,9 +449,6 @@ pub const USER_NAME_BYTES_MAX: usize = 63;
 /// record, which every change rewrites.
 pub const USERS_BYTES_MAX: usize = 1 << 20;
 
-/// Maximum size of a keyspace name.
-pub const KEYSPACE_NAME_BYTES_MAX: usize = 63;
-
 /// Maximum number of comparisons and actions in one transaction. Bounds the time for which applying
 /// its entry blocks the group.
 pub const TRANSACTION_OPERATIONS_MAX: usize = 65_536;
@@ -813,9 +810,8 @@ pub const NODES_MAX: usize = 256;
 /// Maximum number of zones in a cluster. A version vector has an entry for each zone that writes.
 pub const ZONES_MAX: usize = 64;
 
-/// Maximum size of a node or zone name, as in the cluster file. It equals the limit for a label of
-/// a host name.
-pub const NODE_NAME_BYTES_MAX: usize = 63;
+/// The size of the name of a keyspace, index, zone or node. It equals the limit for a label of a host name.
+pub const NAME_BYTES_MAX: usize = 63;
 
 /// Minimum bandwidth that a cap or an injected fault may set, in bits per second. The largest
 /// replication message takes 17 s at this rate.
@@ -878,3 +874,33 @@ pub const RESERVATION_ROUND_TRIPS: u64 = 6;
 
 /// The requests that wait for reserved keys on one core. Further ones proceed without a turn.
 pub const RESERVATION_WAITERS_MAX: usize = 4_096;
+
+/// The secondary indexes of a keyspace. Each adds work to every write under its prefix.
+pub const INDEXES_MAX: usize = 8;
+
+/// The fields of an index. With [`INDEX_VALUE_BYTES_MAX`], it bounds the size of an entry.
+pub const INDEX_FIELDS_MAX: usize = 4;
+
+/// The size of an index's prefix, and of each of its paths. A shard writes the definitions with its metadata, in
+/// every turn.
+pub const INDEX_DEFINITION_PART_BYTES_MAX: usize = 256;
+
+/// The names in the path of an indexed field. The JSON at each level is parsed again.
+pub const INDEX_PATH_NAMES_MAX: usize = 8;
+
+/// The size of an indexed value. It is below that of a value in the value log, so the damage of a map's field never
+/// changes a term. Changing it needs a feature level.
+pub const INDEX_VALUE_BYTES_MAX: usize = 256;
+
+/// The terms of one version in one index, which bounds the entries that a write adds. Changing it needs a feature
+/// level.
+pub const INDEX_TERMS_MAX: usize = 64;
+
+/// The keys that the leaders on one core add to unfinished indexes per tick. Requests wait for such a step.
+pub const INDEX_BUILD_KEYS_PER_TICK: usize = 1_024;
+
+/// The size of the records that count as one key toward [`INDEX_BUILD_KEYS_PER_TICK`].
+pub const INDEX_BUILD_KEY_BYTES: usize = 1_280;
+
+/// The bytes that each entry of a query adds toward [`PAGE_READ_BYTES_MAX`], for its lookup or seek.
+pub const INDEX_LOOKUP_BYTES: usize = 1_024;

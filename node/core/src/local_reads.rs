@@ -107,7 +107,7 @@ impl Core {
             let result_at = |time_ms| serve_at(&store, id.keyspace, sharding, query, time_ms);
             return Ok(result_at(None)? != result_at(Some(horizon_ms))?);
         }
-        if matches!(query, Query::Scan { .. })
+        if matches!(query, Query::Scan { .. } | Query::Index(_))
             && let Some(group) = self.groups.group_mut(id)
             && let Some(shard) = group.proposer().shard_mut()
         {

@@ -14,6 +14,7 @@ use meridian_causal::Hlc;
 use meridian_storage::{Batch, Durability, Engine, JournalLoss, Read};
 
 use crate::config::InjectedBugs;
+use crate::consensus::log::GroupLog;
 use crate::consensus::log::salvage::SalvagedLog;
 use crate::control::ControlState;
 use crate::error::Error;
@@ -27,6 +28,12 @@ use crate::store::keys::{
 };
 use crate::store::meta::{ShardMeta, StagedPages};
 use crate::store::record;
+
+/// Returns whether the stored state of a replica is in use. A Raft snapshot replaces an incomplete one, which serves
+/// nothing and may be ahead of that snapshot.
+pub fn has_complete_state(read: &dyn Read, group: GroupId) -> Result<bool, Error> {
+    GroupLog::is_stored_complete(group, read)
+}
 
 /// The number of deletions after which a batch is written, which bounds its memory.
 const BATCH_DELETIONS_MAX: usize = 100_000;

@@ -6,6 +6,7 @@ use rand::Rng;
 use crate::api::inputs_outputs::OperatorNotice;
 use crate::catalog::Catalog;
 use crate::consensus::Group;
+use crate::consensus::index_steps;
 use crate::control;
 use crate::control::{ControlCommand, ControlOp};
 use crate::core::Core;
@@ -95,6 +96,7 @@ impl Core {
     /// Divides the core's budgets for this tick among the awake groups. Resting ones use none.
     fn share_budgets(&mut self, awake: &[GroupId]) {
         self.cleanup_budget = CLEANUP_PER_TICK;
+        self.index_budget = self.node.config.bounds.index_build_keys;
         self.catch_up_bytes = catch_up_space::bytes_per_group(&self.groups, awake, &self.node);
         self.anti_entropy_share = self.groups.anti_entropy_share(awake);
 
@@ -181,6 +183,9 @@ impl Core {
         self.request_incarnation(id);
         self.tick_alter(id);
         self.with_group(id, |replica, node, _| replica.group.follow_catalog(node));
+        self.groups.with_replica(id, |replica| {
+            index_steps::advance(&mut replica.group, &self.node, &mut self.index_budget);
+        });
         self.tick_decisions(id);
         self.tick_leases(id);
     }

@@ -21,6 +21,7 @@ const LAYERS: &[&str] = &[
     "node_context",
     "tracker",
     "store",
+    "indexes",
     "log",
     "shard",
     "control",

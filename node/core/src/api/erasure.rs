@@ -5,6 +5,7 @@ use meridian_causal::{Dot, Incarnation};
 use serde::{Deserialize, Serialize};
 
 use crate::api::lease::LeaseRef;
+use crate::catalog::indexes::IndexId;
 use crate::ids::{KeyspaceId, ShardId};
 
 /// The bytes that size estimates allow for the numbers and lengths of a trace.
@@ -33,6 +34,8 @@ pub enum Trace {
     LoggedWrite(Incarnation, u64),
     /// A key in the list of recovered writes.
     Recovered(Bytes),
+    /// The position of an index entry that damage has left behind. Any replica may be the only one that has it.
+    IndexEntry(IndexId, Bytes),
 }
 
 /// The traces that one log entry removes. Without any, the entry is a *barrier*, through which every replica
@@ -60,7 +63,7 @@ impl Trace {
     /// Returns an upper estimate of the encoded size.
     pub fn size_bytes(&self) -> usize {
         let names = match self {
-            Self::Live(key) | Self::Recovered(key) => key.len(),
+            Self::Live(key) | Self::Recovered(key) | Self::IndexEntry(_, key) => key.len(),
             Self::Lease(lease) => lease.name.len(),
             Self::Attachment(lease, key) => lease.name.len() + key.len(),
             Self::Write(_)

@@ -146,6 +146,7 @@ fn query_size(query: &Query) -> usize {
         | Query::BackupDelta(BackupQuery { from, .. }) => from.len() + OVERHEAD,
         Query::Changes(_) => KEY_SIZE_BYTES_MAX + OVERHEAD,
         Query::Invalidation(query) => query.prefix.len() + OVERHEAD,
+        Query::Index(query) => query.size_bytes() + OVERHEAD,
         Query::Leases { names, .. } => names.iter().map(Bytes::len).sum::<usize>() + OVERHEAD,
     }
 }

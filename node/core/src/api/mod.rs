@@ -14,6 +14,7 @@ pub mod feed;
 pub mod feed_events;
 pub mod field_selection;
 pub mod growth;
+pub mod index_query;
 pub mod inputs_outputs;
 pub mod internal_requests;
 pub mod key_count;

@@ -153,6 +153,9 @@ impl FeatureLevel {
     /// A prefix can be erased, and the stored result of a write names the start of its key.
     pub const ERASURE: Self = Self::DISK_FAULTS;
 
+    /// Keyspaces can have secondary indexes.
+    pub const INDEXES: Self = Self::DISK_FAULTS;
+
     /// The newest level that this release supports.
     pub const NEWEST: Self = Self::DISK_FAULTS;
 

@@ -7,6 +7,7 @@
 pub mod conflict_policy;
 pub mod feature_level;
 pub mod grant_policy;
+pub mod indexes;
 mod keyspace_alter;
 pub mod keyspace_settings;
 mod leader_balance;
@@ -123,6 +124,8 @@ pub struct Catalog {
     pub deleted_epoch: u32,
     /// The nodes whose load keeps the leaders in their zones spread.
     pub busy_nodes: std::collections::BTreeSet<NodeId>,
+    /// The secondary indexes, by lineage.
+    pub indexes: BTreeMap<KeyspaceId, indexes::NamedIndexes>,
 }
 
 /// The catalog's record of a node.
@@ -218,6 +221,12 @@ impl Catalog {
         self.keyspaces
             .values()
             .find(|keyspace| keyspace.is_open() && keyspace.name == name)
+    }
+
+    /// Returns the secondary indexes of a keyspace.
+    pub fn indexes_of(&self, keyspace: &Keyspace) -> &indexes::NamedIndexes {
+        static NONE: indexes::NamedIndexes = indexes::NamedIndexes::new();
+        self.indexes.get(&keyspace.lineage).unwrap_or(&NONE)
     }
 
     /// Returns the keyspaces that are visible to clients.

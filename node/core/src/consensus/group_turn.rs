@@ -16,6 +16,7 @@ use raft::eraftpb::Entry;
 
 use super::applied_reports::AppliedReports;
 use super::group_events::GroupEvent;
+use super::index_progress;
 use super::{AppliedOpOutcome, Group, StateMachine};
 use crate::api::inputs_outputs::Outputs;
 use crate::api::request_wait::RequestWait;
@@ -266,6 +267,10 @@ impl Group {
                 if command.ops == [Op::InstallPages] {
                     self.proposed_install = (self.term(), self.raft.raft.raft_log.last_index());
                 }
+                if command.ops.iter().any(index_progress::is_step) {
+                    self.index_progress.proposed =
+                        (self.term(), self.raft.raft.raft_log.last_index());
+                }
                 let (fast_path, view) = self.split_fast_path();
                 fast_path.record_proposed_writes(view, &command.ops);
                 self.proposal_cache.add(
@@ -504,6 +509,8 @@ fn op_waiter(op: &Op) -> Option<ProposalWaiter> {
         | Op::MarkLwwLosers { .. }
         | Op::MarkOpIdsLost { .. }
         | Op::CountLiveBytes
+        | Op::SetIndexes { .. }
+        | Op::BuildIndex { .. }
         | Op::Fence { .. }
         | Op::SealKeepingLeases { .. }
         | Op::Adopt(_)

@@ -55,6 +55,8 @@ mod fill;
 pub(crate) mod group_events;
 mod group_turn;
 mod idle;
+mod index_progress;
+pub(crate) mod index_steps;
 mod leadership;
 pub(crate) mod log;
 pub(crate) mod log_records;
@@ -84,6 +86,7 @@ use commit_notify::NotifiedCommits;
 use conf_change::TargetMembers;
 use conf_change::barrier::ConfChangeBarrier;
 use fast_path::state::FastPathState;
+use index_progress::IndexProgress;
 use leadership::peer_activity::PeerActivity;
 use leadership::raft_clock::RaftClock;
 use leadership::role::ObservedRole;
@@ -181,6 +184,7 @@ pub(crate) struct Group {
     page_install: PageInstall,
     /// The term and index of the last `InstallPages` entry that this replica has proposed.
     proposed_install: (u64, u64),
+    index_progress: IndexProgress,
     /// Whether the entries of the current turn must be stored, even by a group's only member.
     must_log: bool,
     /// This shard's parts of prepared transactions that the current storage batch commits or
@@ -331,6 +335,7 @@ impl Group {
             download: SnapshotDownload::default(),
             page_install: PageInstall::Idle,
             proposed_install: (0, 0),
+            index_progress: IndexProgress::default(),
             must_log: false,
             resolved: Vec::new(),
             multi_zone: None,
@@ -617,6 +622,7 @@ impl Group {
             is_witness: self.is_witness(),
             rested_ms: None,
             witness_log: self.witness.log_usage(),
+            indexes: self.index_progress.status(self.shard(), self.is_leader()),
             backlogs: GroupBacklogs {
                 has_erased_copy: self.download.has_erased_early,
                 tombstones: meta.map_or(0, |meta| meta.tombstones),

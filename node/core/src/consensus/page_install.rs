@@ -15,7 +15,8 @@ use crate::error::Error;
 use crate::limits::{SNAPSHOT_PAGE_BYTES_MAX, WAITING_PAGES_MAX};
 use crate::log::command::Op;
 use crate::marks::Mark;
-use crate::shard::page_load::{LoadedPages, PageLoad};
+use crate::shard::loaded_pages::LoadedPages;
+use crate::shard::page_load::PageLoad;
 use crate::store::record::RecordHeader;
 use crate::time::Now;
 

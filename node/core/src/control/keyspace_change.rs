@@ -1,11 +1,11 @@
-//! Applies a change to one keyspace: first its action, and then its settings.
+//! Applies a change to one keyspace: first its action, and then its settings and indexes.
 //!
 //! Replicas of different releases apply the same entries, so the results of released entries are as
 //! fixed as their layouts.
 
 use super::validation::invalid_argument;
 use super::zone_consent::ZoneConsent;
-use super::{keyspace_alter, keyspace_create, keyspace_restore};
+use super::{indexes, keyspace_alter, keyspace_create, keyspace_restore};
 use crate::api::request::{KeyspaceAction, KeyspaceChange, Response};
 use crate::catalog::keyspace_settings::KeyspaceSettings;
 use crate::catalog::pop_policy::PopPolicy;
@@ -20,7 +20,7 @@ pub(super) fn apply(
 ) -> Result<Response, Error> {
     let (settings, consent) = (change.settings, ZoneConsent::of(catalog, &change));
     let depends_on_policy = settings.read_leases.is_some() || settings.pops.is_some();
-    if !depends_on_policy && consent.is_none() {
+    if !depends_on_policy && consent.is_none() && change.indexes.is_empty() {
         return apply_in_place(catalog, change, nonce);
     }
 
@@ -67,7 +67,7 @@ fn apply_in_place(
             successor: None,
         }
     };
-    if change.settings.is_empty() {
+    if change.settings.is_empty() && change.indexes.is_empty() {
         return Ok(response);
     }
 
@@ -79,6 +79,7 @@ fn apply_in_place(
     };
     let lineage = keyspace.ok_or(Error::KeyspaceNotFound)?.lineage;
     catalog.change_settings(lineage, change.settings);
+    indexes::apply(catalog, lineage, change.indexes)?;
     Ok(response)
 }
 

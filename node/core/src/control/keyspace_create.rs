@@ -1,12 +1,13 @@
 //! Creates and deletes keyspaces.
 
 use super::replica_placement;
+use super::validation::check_name;
 use crate::api::request::{KeyspaceCreate, Response};
 use crate::catalog::Catalog;
 use crate::catalog::feature_level::FeatureLevel;
 use crate::error::Error;
 use crate::ids::KeyspaceId;
-use crate::limits::{KEYSPACE_NAME_BYTES_MAX, KEYSPACES_MAX, SHARDS_MAX};
+use crate::limits::{KEYSPACES_MAX, SHARDS_MAX};
 
 pub(super) fn create_keyspace(
     catalog: &mut Catalog,
@@ -30,7 +31,7 @@ pub(super) fn create_keyspace_as(
 ) -> Result<Response, Error> {
     let KeyspaceCreate { name, policy, .. } = create;
     let shards = create.shards.unwrap_or_default();
-    check_name(&name)?;
+    check_name("keyspace", &name)?;
     if shards == 0 || shards > SHARDS_MAX {
         return Err(Error::InvalidArgument {
             message: format!("invalid shard count {shards}: it must be between 1 and {SHARDS_MAX}"),
@@ -54,18 +55,6 @@ pub(super) fn create_keyspace_as(
     Ok(Response::KeyspaceCreated(id))
 }
 
-/// Validates a keyspace name. Names appear in paths, metrics and command lines.
-fn check_name(name: &str) -> Result<(), Error> {
-    let allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');
-    if name.is_empty() || name.len() > KEYSPACE_NAME_BYTES_MAX || !name.chars().all(allowed) {
-        let message = format!(
-            "invalid keyspace name {name:?}: use 1 to {KEYSPACE_NAME_BYTES_MAX} letters, digits, '-' or '_'"
-        );
-        return Err(Error::InvalidArgument { message });
-    }
-    Ok(())
-}
-
 /// Deletes a keyspace, together with the keyspaces that it replaced and any that an alter has
 /// created to replace it.
 pub(super) fn delete_keyspace(catalog: &mut Catalog, name: &str) -> Result<Response, Error> {
@@ -84,5 +73,6 @@ pub(super) fn delete_keyspace(catalog: &mut Catalog, name: &str) -> Result<Respo
         catalog.deleted_epoch = epoch;
     }
     catalog.lineages.remove(lineage);
+    catalog.indexes.remove(&lineage);
     Ok(Response::KeyspaceDeleted(id))
 }

@@ -98,6 +98,7 @@ pub(super) fn drop_keyspace(catalog: &mut Catalog, id: KeyspaceId) {
     catalog.keyspaces.remove(&id);
     // A keyspace that is being restored has no predecessor, so its id is also its lineage.
     catalog.lineages.remove(id);
+    catalog.indexes.remove(&id);
 }
 
 /// Gives the fully loaded keyspace its final name, so that clients can use it, or deletes it.

@@ -11,6 +11,7 @@
 mod apply;
 pub mod copy_forecast;
 mod fallback;
+mod indexes;
 mod keyspace_alter;
 mod keyspace_change;
 mod keyspace_create;

@@ -21,6 +21,7 @@
 //! The driver runs these functions outside the core's turns. See `docs/internals/erasure.md`.
 
 mod coordinator;
+mod index_entries;
 mod key_records;
 mod other_records;
 mod purged_ranges;

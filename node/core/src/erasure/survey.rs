@@ -8,7 +8,7 @@ use meridian_causal::ZoneId;
 use meridian_storage::{KeyRange, Read};
 use serde::{Deserialize, Serialize};
 
-use super::{ErasureStage, key_records, other_records};
+use super::{ErasureStage, index_entries, key_records, other_records};
 use crate::api::erasure::{EraseRequest, Removal, Trace};
 use crate::catalog::{Catalog, Keyspace};
 use crate::error::Error;
@@ -79,7 +79,7 @@ impl ShardSurvey {
         is_leader: bool,
     ) -> Vec<EraseRequest> {
         let mut traces = std::mem::take(&mut self.traces);
-        traces.retain(|_| is_leader);
+        traces.retain(|trace| is_leader || matches!(trace, Trace::IndexEntry(..)));
         let removals = traces.chunks(ERASURE_OP_TRACES_MAX).map(|traces| Removal {
             prefix: prefix.clone(),
             traces: traces.to_vec(),
@@ -122,6 +122,9 @@ pub fn survey_shard(
     }
 
     key_records::find(read, shard, prefix, &mut survey)?;
+    if survey.key_records == 0 {
+        index_entries::find(read, shard, prefix, &mut survey)?;
+    }
     if stage != ErasureStage::Keys && survey.key_records == 0 {
         other_records::find(read, shard, prefix, &mut survey)?;
     }

@@ -32,6 +32,7 @@ const HISTORY_LENGTHS: u16 = 10;
 const STRICT_ZONES: u16 = 11;
 const SETTINGS: u16 = 12;
 const DENIES_UNKNOWN_NAMES: u16 = 13;
+const INDEXES: u16 = 14;
 
 /// The encoded sections of a catalog, by number.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -63,6 +64,7 @@ impl CatalogSections {
         sections.insert(USER_RATES, &catalog.user_rates);
         sections.insert(DELETED_EPOCH, &catalog.deleted_epoch);
         sections.insert(BUSY_NODES, &catalog.busy_nodes);
+        sections.insert(INDEXES, &catalog.indexes);
 
         let tagged = columns.column(|record| record.has_hash_tags.then_some(()));
         sections.insert(HASH_TAGS, &tagged.into_keys().collect::<Vec<_>>());
@@ -115,6 +117,7 @@ impl CatalogSections {
                     read_settings(catalog, bytes, |layout| [Setting::Leaders(Some(layout))])?;
                 }
                 BUSY_NODES => catalog.busy_nodes = record::decode_body(bytes)?,
+                INDEXES => catalog.indexes = record::decode_body(bytes)?,
                 HISTORY_LENGTHS => read_settings(catalog, bytes, |time| [Setting::History(time)])?,
                 STRICT_ZONES => {
                     read_settings(catalog, bytes, |is_on| [Setting::StrictZones(is_on)])?;

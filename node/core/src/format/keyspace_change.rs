@@ -1,6 +1,6 @@
 //! The layouts of a change to a keyspace, which requests and the control group's log share.
 //!
-//! `KeyspaceWithSettings` carries any change. The other layouts are in stored logs, and a change that fits one of them
+//! `KeyspaceWithIndexes` carries any change. The other layouts are in stored logs, and a change that fits one of them
 //! still takes it, so that nodes of the previous release understand it.
 
 use serde::{Deserialize, Serialize};
@@ -10,6 +10,7 @@ use crate::api::request::{
 };
 use crate::catalog::conflict_policy::ConflictPolicy;
 use crate::catalog::feature_level::FeatureLevel;
+use crate::catalog::indexes::IndexChanges;
 use crate::catalog::keyspace_settings::{KeyspaceSettings, Setting};
 use crate::catalog::pop_policy::PopPolicy;
 use crate::catalog::wan_settings::ReadLeases;
@@ -29,8 +30,17 @@ impl From<KeyspaceChange> for ChangeLayout {
             name,
             action,
             settings,
+            indexes,
         }: KeyspaceChange,
     ) -> Self {
+        if !indexes.is_empty() {
+            return Self::Wan(Box::new(WireWanChange::KeyspaceWithIndexes {
+                name,
+                action,
+                settings: settings.specified().collect(),
+                indexes,
+            }));
+        }
         if settings.required_level() >= FeatureLevel::KEYSPACE_SETTINGS {
             let settings = settings.specified().collect();
             return Self::Wan(Box::new(WireWanChange::KeyspaceWithSettings {
@@ -106,6 +116,7 @@ impl From<ConflictPolicyRequest> for KeyspaceChange {
                 conflicts: Some(request.conflicts),
                 ..KeyspaceSettings::default()
             },
+            indexes: IndexChanges::new(),
         }
     }
 }
@@ -143,6 +154,12 @@ pub(crate) enum WireWanChange {
         action: Option<KeyspaceAction>,
         settings: Vec<Setting>,
     },
+    KeyspaceWithIndexes {
+        name: String,
+        action: Option<KeyspaceAction>,
+        settings: Vec<Setting>,
+        indexes: IndexChanges,
+    },
 }
 
 impl WireWanChange {
@@ -160,6 +177,7 @@ impl WireWanChange {
             } => (history_ms, strict_zones),
             Self::Keyspace { .. }
             | Self::KeyspaceWithSettings { .. }
+            | Self::KeyspaceWithIndexes { .. }
             | Self::Region { .. }
             | Self::BandwidthCap { .. } => (None, None),
         };
@@ -189,21 +207,37 @@ impl WireWanChange {
                     strict_zones,
                     ..KeyspaceSettings::default()
                 },
+                indexes: IndexChanges::new(),
             }),
             Self::KeyspaceWithSettings {
                 name,
                 action,
                 settings,
-            } => on_keyspace(KeyspaceChange {
+            } => on_keyspace(listed_change(name, action, settings)),
+            Self::KeyspaceWithIndexes {
                 name,
                 action,
-                settings: settings.into_iter().collect(),
-            }),
+                settings,
+                indexes,
+            } => on_keyspace(listed_change(name, action, settings).with_indexes(indexes)),
             Self::Region { zones, region } => on_wan(WanChange::Region { zones, region }),
             Self::BandwidthCap { zones, bits_per_s } => {
                 on_wan(WanChange::BandwidthCap { zones, bits_per_s })
             }
         }
+    }
+}
+
+fn listed_change(
+    name: String,
+    action: Option<KeyspaceAction>,
+    settings: Vec<Setting>,
+) -> KeyspaceChange {
+    KeyspaceChange {
+        name,
+        action,
+        settings: settings.into_iter().collect(),
+        indexes: IndexChanges::new(),
     }
 }
 

@@ -11,6 +11,7 @@ use super::body::{BodyReader, BodyWriter};
 use crate::catalog::feature_level::FeatureLevel;
 use crate::store::meta::{AntiEntropyState, OutboxBytes, PromotedMirrorState, ShardMeta};
 use crate::store::record::{LeveledRecord, RecordError, RecordHeader};
+use crate::store::shard_indexes::ShardIndexes;
 
 /// Formats below this one are rejected, because they stored the results of operations elsewhere. A
 /// shard that did not find those results would apply retries twice.
@@ -22,6 +23,7 @@ const WITH_CONFLICTS: u8 = 11;
 const WITH_TIMES: u8 = 12;
 const WITH_LIVE_BYTES: u8 = 13;
 const WITH_VISIBLE_BYTES: u8 = 14;
+const WITH_INDEXES: u8 = 15;
 
 fn format_at(level: FeatureLevel) -> u8 {
     if level >= FeatureLevel::VISIBLE_BYTES {
@@ -45,7 +47,13 @@ fn format_at(level: FeatureLevel) -> u8 {
 
 impl LeveledRecord for ShardMeta {
     fn to_record(&self, header: RecordHeader) -> Bytes {
-        let mut body = BodyWriter::new(format_at(self.feature_level), header, 256);
+        // A shard that has never had an index keeps the smaller format.
+        let format = if self.indexes == ShardIndexes::default() {
+            format_at(self.feature_level)
+        } else {
+            WITH_INDEXES
+        };
+        let mut body = BodyWriter::new(format, header, 256);
         body.put_since(OLDEST, &ShardMetaBase::from(self));
         body.put_since(WITH_LEVEL, &self.feature_level);
         body.put_since(WITH_MEMBERS, &self.members_revision);
@@ -59,11 +67,12 @@ impl LeveledRecord for ShardMeta {
         body.put_since(WITH_VISIBLE_BYTES, &self.loser_bytes);
         body.put_since(WITH_VISIBLE_BYTES, &self.staged);
         body.put_since(WITH_VISIBLE_BYTES, &self.inexact_hashes_before_ms);
+        body.put_since(WITH_INDEXES, &self.indexes);
         body.finish()
     }
 
     fn from_record(record: &[u8]) -> Result<(RecordHeader, Self), RecordError> {
-        let (header, mut body) = BodyReader::new(record, OLDEST..=WITH_VISIBLE_BYTES)?;
+        let (header, mut body) = BodyReader::new(record, OLDEST..=WITH_INDEXES)?;
 
         let mut meta = Self::from(body.take::<ShardMetaBase<'_>>()?);
         meta.feature_level = body.take_since(WITH_LEVEL)?;
@@ -78,6 +87,7 @@ impl LeveledRecord for ShardMeta {
         meta.loser_bytes = body.take_since(WITH_VISIBLE_BYTES)?;
         meta.staged = body.take_since(WITH_VISIBLE_BYTES)?;
         meta.inexact_hashes_before_ms = body.take_since(WITH_VISIBLE_BYTES)?;
+        meta.indexes = body.take_since(WITH_INDEXES)?;
 
         body.finish()?;
         Ok((header, meta))

@@ -205,6 +205,7 @@ pub(crate) const fn is_supported_by_mirror(query: &Query) -> bool {
         | Query::Validate { .. }
         | Query::Leases { .. }
         | Query::LeasePage { .. }
+        | Query::Index(_)
         | Query::Reserving { .. }
         | Query::Invalidation(_)
         | Query::Changes(_)

@@ -11,6 +11,8 @@ use crate::api::request::{Query, Read as ReadRequest, ReadResult};
 use crate::catalog::Sharding;
 use crate::error::Error;
 use crate::ids::{KeyspaceId, RequestId};
+use crate::reads::index_query::with_overlay_entries;
+use crate::store::keys::ShardPrefix;
 use crate::store::write_workspace::WriteWorkspace;
 use crate::{mirror, reads};
 
@@ -66,7 +68,7 @@ impl ReleasedRead {
             );
         }
         let result = match &self.pinned {
-            Some(pinned) => pinned.read(|state| self.run_query(state, sharding)),
+            Some(pinned) => pinned.read(|state| self.run_on_overlay(state, pinned, sharding)),
             None => self.run_query(engine, sharding),
         };
         let result = result.map(|result| result.with_unchanged_through(self.applied))?;
@@ -79,6 +81,27 @@ impl ReleasedRead {
 }
 
 impl ReleasedRead {
+    fn run_on_overlay(
+        &self,
+        state: &dyn Read,
+        pinned: &PinnedSnapshot,
+        sharding: Sharding,
+    ) -> Result<ReadResult, Error> {
+        if let Query::Index(query) = &self.query
+            && pinned.has_overlay()
+        {
+            let (keyspace, shard) = (self.keyspace, query.shard);
+            let indexed = with_overlay_entries(
+                state,
+                ShardPrefix { keyspace, shard },
+                query,
+                &pinned.overlay,
+            )?;
+            return self.run_query(&indexed, sharding);
+        }
+        self.run_query(state, sharding)
+    }
+
     fn run_query(&self, state: &dyn Read, sharding: Sharding) -> Result<ReadResult, Error> {
         reads::serve_at(
             state,

@@ -17,6 +17,7 @@ mod feed_states;
 mod field_conflicts;
 pub(crate) mod get_rounds;
 mod history;
+pub(crate) mod index_query;
 mod key_count;
 pub(crate) mod levels;
 pub mod merge_scan_pages;
@@ -90,6 +91,7 @@ pub(crate) fn serve_at(
             };
             scan.read_page(reader(*shard))
         }
+        Query::Index(query) => index_query::read_page(reader(query.shard), query),
         Query::Digest { shard } => digest::serve_whole(read, place(*shard)),
         Query::DigestPage { shard, from } => digest::serve_page(read, place(*shard), from),
         Query::StampedGet { key } => read_key(reader_of(key), key, None, true),

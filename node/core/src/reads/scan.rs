@@ -36,18 +36,18 @@ pub(super) struct ShardScan<'q> {
 
 /// A scan page under construction.
 #[derive(Default)]
-struct ScanPageBuilder {
+pub(super) struct ScanPageBuilder {
     keys: Vec<(Bytes, SiblingSet)>,
     bytes: usize,
     /// The size of the records that were visited, including those that are not returned.
-    read_bytes: usize,
+    pub(super) read_bytes: usize,
     more: bool,
 }
 
 impl ScanPageBuilder {
     /// Adds a key to the page. If the page is full, records that more keys exist and returns
     /// `Break`.
-    fn add_key(&mut self, key: &[u8], set: SiblingSet, limit: usize) -> ControlFlow<()> {
+    pub(super) fn add_key(&mut self, key: &[u8], set: SiblingSet, limit: usize) -> ControlFlow<()> {
         self.bytes += key.len()
             + set
                 .siblings()
@@ -67,7 +67,7 @@ impl ScanPageBuilder {
 
     /// Passes over a key that is not listed. If the page has read too much, a deleted key ends it, and shows
     /// where the next page starts.
-    fn skip_key(&mut self, key: &[u8], set: &SiblingSet) -> ControlFlow<()> {
+    pub(super) fn skip_key(&mut self, key: &[u8], set: &SiblingSet) -> ControlFlow<()> {
         if self.read_bytes <= PAGE_READ_BYTES_MAX || set.has_live() {
             return ControlFlow::Continue(());
         }
@@ -80,7 +80,7 @@ impl ScanPageBuilder {
         ControlFlow::Break(())
     }
 
-    fn into_result(self) -> ReadResult {
+    pub(super) fn into_result(self) -> ReadResult {
         ReadResult::Page {
             keys: self.keys,
             more: self.more,
@@ -262,7 +262,7 @@ pub(super) fn as_deleted(set: &SiblingSet) -> SiblingSet {
 /// Returns the same siblings with empty values. Siblings that count as one version because their
 /// values are equal get the same op id, because their values can no longer show that they are
 /// equal.
-fn without_values(set: &SiblingSet) -> SiblingSet {
+pub(super) fn without_values(set: &SiblingSet) -> SiblingSet {
     let (replaced, received) = (CausalContext::new(), VersionVector::new());
     let mut stripped = SiblingSet::new();
     for version in set.versions() {

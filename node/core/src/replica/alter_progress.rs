@@ -144,6 +144,9 @@ impl AlterProgress {
         } else {
             is_unreported
                 && self.is_keeping_up(proposer.group(), replication, node, predecessor.id)?
+                && meta
+                    .indexes
+                    .is_complete(&node.catalog, proposer.id().keyspace)
                 && polls.is_handover_caught_up(proposer.group(), node)
                 && node.ok_or_report(has_inherited(proposer.group(), node))?
         };

@@ -134,6 +134,10 @@ impl Replica {
             || catalog.copies.incomplete.contains_key(&id.keyspace)
             || catalog.members.reconfigurations.contains_key(&id)
             || !catalog.zone_states.retiring.is_empty()
+            || self
+                .group
+                .shard()
+                .is_some_and(|shard| !shard.meta().indexes.is_complete(catalog, id.keyspace))
             || matches!(
                 self.group.fill,
                 Some(Fill::Unreported | Fill::AwaitingFallback)

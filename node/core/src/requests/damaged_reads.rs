@@ -147,6 +147,10 @@ impl Core {
         released: ReleasedRead,
         error: Error,
     ) {
+        if error == Error::IndexBuilding {
+            return self.tracker.respond(origin, Err(error));
+        }
+
         self.tracker.out.report_read_error(&error);
         let is_damage = matches!(error, Error::Corruption { .. });
         let read = released.into_request().filter(|_| is_damage);

@@ -8,7 +8,7 @@ use meridian_causal::OpId;
 
 use crate::api::inputs_outputs::{PinnedSnapshot, ReleasedRead};
 use crate::api::internal_requests::InternalResponse;
-use crate::api::request::{ReadResult, Receipt, Response};
+use crate::api::request::{Query, ReadResult, Receipt, Response};
 use crate::api::request_origin::RequestOrigin;
 use crate::api::write::ProposalWaiter;
 use crate::catalog::Sharding;
@@ -195,11 +195,23 @@ impl Core {
     /// Returns the sender of a read, and the read in the form in which it is executed.
     pub(crate) fn prepare_read(
         &self,
-        (origin, read, (pinned, applied)): ReadyRead,
+        (origin, mut read, (mut pinned, applied)): ReadyRead,
     ) -> (RequestOrigin, ReleasedRead) {
         let metadata = self.read_metadata(&read);
         // A view reflects one point in time, so later expiries do not apply to it.
         let is_view = pinned.is_some() && applied == 0;
+        if let Query::Index(query) = &mut read.query {
+            query.bugs = self.node.config.injected_bugs.indexes;
+            // The entries and their keys must come from one state. Only a failed store has no view, and it fails the read too.
+            pinned = pinned.or_else(|| {
+                let view = self
+                    .node
+                    .ok_or_report(self.node.engine.view().map_err(Error::from))?;
+                let (view, overlay) = (view.into(), Vec::new());
+                Some(PinnedSnapshot { view, overlay })
+            });
+        }
+
         let id = match origin {
             RequestOrigin::Driver(id)
             | RequestOrigin::Peer(_, id)

@@ -5,6 +5,7 @@ use meridian_causal::{Dot, SiblingSet};
 use meridian_storage::Read;
 
 use super::cleanup::index_watermarks::LowWatermarks;
+use super::indexes::maintenance::ChangedKeys;
 use super::op_id_index::OpIdIndex;
 use super::records::damaged_values::DamagedValues;
 use super::records::versions::IndexContribution;
@@ -40,6 +41,8 @@ pub(super) struct Applier<'s, 'w, 'e> {
     pub(super) applied: EntryResults,
     /// The op ids that this log entry has recorded so far, with their results.
     pub(super) new_op_ids: LogEntryOps,
+    /// The changed keys whose index entries have not been updated yet.
+    pub(super) indexed_keys: ChangedKeys,
 }
 
 /// The sibling set of a key or subkey (a map's field or expiry time) that is loaded for
@@ -79,6 +82,7 @@ impl<'s, 'w, 'e> Applier<'s, 'w, 'e> {
             work,
             applied: EntryResults::default(),
             new_op_ids: LogEntryOps::default(),
+            indexed_keys: ChangedKeys::new(),
         }
     }
 

@@ -5,13 +5,19 @@ use std::ops::ControlFlow;
 
 use meridian_storage::Read;
 
+use super::indexes::{entries_of, field_names};
+use super::records::key_reader::LogicalKeyReader;
 use super::records::live_bytes::RecordBytes;
 use super::records::versions::IndexContribution;
 use super::{Shard, ShardLocks};
+use crate::api::field_selection::FieldSelection;
 use crate::error::Error;
+use crate::indexes::position::is_indexed;
 use crate::store::keys::{
-    ConflictKey, ExpiryKey, RecordKind, ShardPrefix, TombstoneKey, VersionKey, kind_range,
+    ConflictKey, ExpiryKey, IndexEntryKey, RecordKind, ShardPrefix, TombstoneKey, VersionKey,
+    kind_range,
 };
+use crate::store::shard_indexes::ShardIndex;
 
 /// The totals of a shard, and the store keys of its indexes.
 #[derive(Debug, Default)]
@@ -82,8 +88,51 @@ impl Shard {
             }
         }
 
+        if let Some(difference) = self.find_entry_difference(read)? {
+            return Ok(Some(difference));
+        }
+
         let is_locked_as_stored = ShardLocks::load(read, prefix)?.has_same_locks(&self.locks);
         Ok((!is_locked_as_stored).then(|| "the locks differ from the stored intents".to_owned()))
+    }
+
+    /// Compares the secondary indexes with the terms of the keys, as a get reads them.
+    fn find_entry_difference(&self, read: &dyn Read) -> Result<Option<String>, Error> {
+        let reader = LogicalKeyReader::as_logged(read, self.group.into());
+        let mut stored = stored_keys(read, reader.prefix, RecordKind::IndexEntry)?;
+
+        for state in &self.meta.indexes.all {
+            let (from, to) = IndexEntryKey::all(reader.prefix, state.index.id);
+            let own: BTreeSet<_> = stored.extract_if(from..to, |_| true).collect();
+            let needed = needed_entries(reader, state)?;
+
+            if let Some(key) = needed.difference(&own).next() {
+                return Ok(Some(format!(
+                    "a secondary index lacks {}",
+                    key.escape_ascii()
+                )));
+            }
+            if state.has_obsolete_entries {
+                continue;
+            }
+            if let Some(key) = own.difference(&needed).next() {
+                return Ok(Some(format!(
+                    "a secondary index has the obsolete entry {}",
+                    key.escape_ascii()
+                )));
+            }
+            let bytes = own.iter().map(|key| key.len() as u64).sum();
+            if (state.size.entries, state.size.bytes) != (own.len() as u64, bytes) {
+                return Ok(Some(format!(
+                    "a secondary index has {} entries, but counts {:?}",
+                    own.len(),
+                    state.size
+                )));
+            }
+        }
+        Ok(stored
+            .first()
+            .map(|key| format!("a dropped index has the entry {}", key.escape_ascii())))
     }
 
     fn recount(&self, read: &dyn Read) -> Result<Recount, Error> {
@@ -127,6 +176,27 @@ impl Shard {
         })?;
         outcome.map(|()| found)
     }
+}
+
+fn needed_entries(
+    reader: LogicalKeyReader<'_>,
+    state: &ShardIndex,
+) -> Result<BTreeSet<Vec<u8>>, Error> {
+    let (definition, mut needed) = (&state.index.definition, BTreeSet::new());
+    let selection = FieldSelection::Named(field_names([definition]));
+
+    reader.scan(
+        (&definition.key_prefix(None), state.cursor.as_deref()),
+        &mut |store_key, record| {
+            let key = VersionKey::user_key(store_key)?;
+            if is_indexed(definition, key) {
+                let set = reader.load_scanned(store_key, record, Some(&selection))?;
+                needed.extend(entries_of(reader.prefix, &state.index, key, set.siblings()));
+            }
+            Ok(ControlFlow::Continue(()))
+        },
+    )?;
+    Ok(needed)
 }
 
 fn stored_keys(

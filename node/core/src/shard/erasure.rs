@@ -8,6 +8,7 @@ use meridian_causal::{Content, Incarnation, SiblingSet, Subkey, VersionVector, p
 use meridian_storage::Read;
 
 use super::applier::Applier;
+use super::indexes::maintenance::delete_obsolete;
 use crate::api::erasure::{Removal, Trace};
 use crate::api::request::Response;
 use crate::api::write::{ProposalWaiter, WriteIntent};
@@ -52,6 +53,7 @@ fn remove(applier: &mut Applier<'_, '_, '_>, prefix: &[u8], trace: &Trace) -> Re
             Ok(())
         }
         Trace::Recovered(key) if key.starts_with(prefix) => unlist_recovered(applier, key),
+        Trace::IndexEntry(id, position) => delete_obsolete(applier, prefix, (*id, position)),
         Trace::Live(_) | Trace::Lease(_) | Trace::Attachment(..) | Trace::Recovered(_) => Ok(()),
 
         Trace::Write(dot) => {

@@ -22,6 +22,7 @@
 //! Start with `applier` (the context of one entry) and `write` (a client's write). The other
 //! modules are:
 //! * `records`: stored sibling sets and their indexes;
+//! * `indexes`: the entries of secondary indexes;
 //! * `maps`, `transactions` and `leases`: the operations of these features;
 //! * `sibling_limits`: limits on the number and size of a key's siblings;
 //! * `op_ids`, `op_id_index`, `op_id_import` and `stored_results`: retries and their results;
@@ -34,7 +35,9 @@
 
 pub mod cleanup;
 pub(crate) mod handover;
+pub(crate) mod indexes;
 pub mod leases;
+pub(crate) mod loaded_pages;
 pub mod op_ids;
 pub(crate) mod page_load;
 pub mod records;
@@ -64,10 +67,10 @@ pub use transactions::locks::{PreparedPart, ShardLocks};
 
 use applier::Applier;
 use cleanup::index_watermarks::LowWatermarks;
+use loaded_pages::LoadedPages;
 use meridian_causal::{Dot, Incarnation, OpId};
 use meridian_storage::Read;
 use op_id_index::OpIdIndex;
-use page_load::LoadedPages;
 
 use crate::api::lease::{LeaseChange, LeaseOutcome};
 use crate::api::request::Response;
@@ -241,6 +244,7 @@ impl Shard {
                 applier.apply_op(&op)?;
             }
         }
+        indexes::maintenance::write_changes(&mut applier)?;
         Ok(applier.finish())
     }
 
@@ -351,6 +355,10 @@ impl Applier<'_, '_, '_> {
                 "internal error: staged pages were installed before they were loaded"
             ),
             Op::CountLiveBytes => self.count_live_bytes()?,
+            Op::SetIndexes { revision, indexes } => {
+                indexes::build::set_indexes(self, *revision, indexes)?;
+            }
+            Op::BuildIndex { id, keys } => indexes::build::add_keys(self, *id, *keys)?,
             Op::Fence {
                 incarnation,
                 stage: fence,

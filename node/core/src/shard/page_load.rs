@@ -1,7 +1,7 @@
 //! Writes the keys of a shard's staged pages to the store, ahead of the entry that installs them.
 //!
 //! Only *plain* keys are loaded: those with one live version, which the shard does not have yet. They need
-//! no record but their own and an entry in the expiry index. The entry joins any others.
+//! no record but their own, and their entries in the expiry index and in secondary indexes. The entry joins any others.
 //!
 //! Invariant: a load that is repeated after a crash has the same result. It recognizes the records of its
 //! first attempt by their log index.
@@ -14,30 +14,19 @@ use meridian_causal::{SiblingSet, Subkey, VersionVector};
 use meridian_storage::{Loader, Read};
 
 use super::Shard;
+use super::indexes::entries_of;
+use super::loaded_pages::LoadedPages;
 use super::records::versions::IndexContribution;
+use crate::api::index_query::IndexSize;
 use crate::api::packed_records::PackedRecords;
 use crate::error::Error;
+use crate::indexes::position::is_indexed;
 use crate::marks::Mark;
 use crate::store::keys::{
-    ExpiryKey, ShardPrefix, StagedPageKey, VersionKey, corruption_error, successor,
+    ExpiryKey, IndexEntryKey, ShardPrefix, StagedPageKey, VersionKey, corruption_error, successor,
 };
 use crate::store::meta::ShardMeta;
 use crate::store::record::{self, RecordHeader};
-
-/// The result of a load, for the entry that installs its pages.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct LoadedPages {
-    pub(super) keys: u64,
-    pub(super) live_bytes: u64,
-    pub(super) visible_bytes: u64,
-    /// The lowest store key that was added to the expiry index.
-    pub(super) first_expiry: Option<Vec<u8>>,
-    /// The keys that are not plain, or are out of order.
-    pub(super) others: Vec<(Bytes, SiblingSet)>,
-    pub(super) has_invalid_keys: bool,
-    /// The store keys of the loaded keys, if the simulator observes them.
-    pub(super) observed_keys: Vec<Bytes>,
-}
 
 /// Returns whether the key `name` with this sibling set can be loaded into a shard that does not have it.
 pub(crate) fn is_plain(name: &[u8], set: &SiblingSet) -> bool {
@@ -62,6 +51,7 @@ pub(crate) struct PageLoad {
     header: RecordHeader,
     observe: bool,
     skips_repeated_keys: bool,
+    omits_entries: bool,
     /// The store key of the last loaded key.
     last_key: Vec<u8>,
     record: Vec<u8>,
@@ -79,9 +69,13 @@ impl PageLoad {
             header,
             observe,
             skips_repeated_keys: shard.injected_bugs.load_skips_totals.is_on(),
+            omits_entries: shard.injected_bugs.indexes.load_omits_entries.is_on(),
             last_key: VersionKey::encode(prefix, &[]),
             record: Vec::new(),
-            loaded: LoadedPages::default(),
+            loaded: LoadedPages {
+                index_sizes: vec![IndexSize::default(); shard.meta.indexes.all.len()],
+                ..LoadedPages::default()
+            },
         }
     }
 
@@ -201,6 +195,33 @@ impl PageLoad {
                 first.clone_from(&store_key);
             }
             loader.put_unsorted(store_key.into(), ExpiryKey::encode_record(self.header))?;
+        }
+        self.load_index_entries(name, set, loader)
+    }
+
+    fn load_index_entries(
+        &mut self,
+        name: &[u8],
+        set: &SiblingSet,
+        loader: &mut Loader,
+    ) -> Result<(), Error> {
+        for (state, size) in self
+            .meta
+            .indexes
+            .all
+            .iter()
+            .zip(&mut self.loaded.index_sizes)
+        {
+            if !is_indexed(&state.index.definition, name)
+                || !state.has_reached(name)
+                || self.omits_entries
+            {
+                continue;
+            }
+            for store_key in entries_of(self.prefix, &state.index, name, set.siblings()) {
+                size.add(IndexSize::of_entry(&store_key));
+                loader.put_unsorted(store_key.into(), IndexEntryKey::encode_record(self.header))?;
+            }
         }
         Ok(())
     }

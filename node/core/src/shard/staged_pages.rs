@@ -11,7 +11,7 @@
 use meridian_causal::{SiblingSet, VersionVector};
 
 use super::applier::Applier;
-use super::page_load::LoadedPages;
+use super::loaded_pages::LoadedPages;
 use super::replication::anti_entropy_join::JoinOptions;
 use crate::error::Error;
 use crate::log::command::{PageOrigin, StagePageOp};
@@ -52,6 +52,9 @@ impl Applier<'_, '_, '_> {
         meta.keys += loaded.keys;
         meta.live_bytes.total += loaded.live_bytes;
         meta.visible_bytes.total += loaded.visible_bytes;
+        for (state, size) in meta.indexes.all.iter_mut().zip(loaded.index_sizes) {
+            state.size.add(size);
+        }
         if let Some(store_key) = &loaded.first_expiry {
             self.watermarks.expiries.record_insert(store_key);
         }

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use meridian_causal::{CausalContext, Hlc, Incarnation, SiblingDedup, VersionVector, ZoneId};
 use serde::{Deserialize, Serialize};
 
+use super::shard_indexes::ShardIndexes;
 use crate::api::backup::LoadProgress;
 use crate::api::recovered_writes::RecoveredWriteCounts;
 use crate::catalog::conflict_policy::ConflictPolicy;
@@ -123,6 +124,8 @@ pub struct ShardMeta {
     /// The records of op ids with an earlier timestamp may have an inexact key hash, because they can
     /// predate feature level 12. Stored from feature level 13 on.
     pub inexact_hashes_before_ms: u64,
+    /// The secondary indexes. Stored from feature level 14 on.
+    pub indexes: ShardIndexes,
 }
 
 /// The pages of a bulk copy that a shard has staged (`shard::staged_pages`).
@@ -280,6 +283,7 @@ impl ShardMeta {
             loser_bytes: 0,
             staged: StagedPages::default(),
             inexact_hashes_before_ms: 0,
+            indexes: ShardIndexes::default(),
         }
     }
 

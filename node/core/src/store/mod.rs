@@ -6,6 +6,7 @@ pub(crate) mod member_index;
 pub mod meta;
 pub mod record;
 pub(crate) mod record_cache;
+pub mod shard_indexes;
 pub mod txn_records;
 pub mod write_times;
 pub mod write_workspace;

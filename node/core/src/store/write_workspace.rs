@@ -26,6 +26,8 @@ use meridian_storage::{
     Batch, DamagedValue, Op, PartialRecord, PartialScanCallback, Read, StorageError,
 };
 
+use super::keys::RecordKind;
+
 /// The callback that a scan calls with each key and record.
 type ScanVisitor<'v> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'v;
 
@@ -431,6 +433,11 @@ impl LogEntryWriteHash {
     }
 
     fn add(&mut self, op_name: &[u8], key: &[u8], value: &[u8]) {
+        // A replica with a damaged value can write other index entries. The audit checks them instead.
+        if key.first() == Some(&RecordKind::IndexEntry.number()) {
+            return;
+        }
+
         for part in [op_name, key, value] {
             self.mix_word(part.len().saturating_as::<u64>());
             let (words, rest) = part.as_chunks::<8>();

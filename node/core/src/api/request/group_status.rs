@@ -4,6 +4,7 @@ use meridian_causal::ZoneId;
 use serde::{Deserialize, Serialize};
 
 use crate::api::catch_up::GroupBacklogs;
+use crate::api::index_query::IndexStatus;
 use crate::error::Error;
 use crate::ids::NodeId;
 
@@ -115,6 +116,9 @@ pub struct GroupStatus {
     /// The catch-ups and the cleanup. Never sent to another node.
     #[serde(skip)]
     pub backlogs: GroupBacklogs,
+    /// The shard's secondary indexes. Never sent to another node.
+    #[serde(skip)]
+    pub indexes: Vec<IndexStatus>,
 }
 
 /// The part of a shard's log that only the leader's zone and the witness have.

@@ -3,10 +3,12 @@
 use meridian_causal::ZoneId;
 use serde::{Deserialize, Serialize};
 
+use crate::catalog::feature_level::FeatureLevel;
+use crate::catalog::indexes::IndexChanges;
 use crate::catalog::keyspace_settings::KeyspaceSettings;
 use crate::catalog::{Policy, PolicyChange};
 
-/// A change to one keyspace. The settings take effect only together with the action.
+/// A change to one keyspace. The settings and indexes take effect only together with the action.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyspaceChange {
     /// The keyspace's name.
@@ -15,6 +17,8 @@ pub struct KeyspaceChange {
     pub action: Option<KeyspaceAction>,
     /// The settings to change.
     pub settings: KeyspaceSettings,
+    /// The secondary indexes to create or drop.
+    pub indexes: IndexChanges,
 }
 
 /// The part of a [`KeyspaceChange`] that determines the keyspace's Raft groups.
@@ -55,6 +59,7 @@ impl KeyspaceChange {
             name: name.to_owned(),
             action: None,
             settings,
+            indexes: IndexChanges::new(),
         }
     }
 
@@ -62,6 +67,12 @@ impl KeyspaceChange {
     #[must_use]
     pub fn with_settings(self, settings: KeyspaceSettings) -> Self {
         Self { settings, ..self }
+    }
+
+    /// Returns this change with `indexes`.
+    #[must_use]
+    pub fn with_indexes(self, indexes: IndexChanges) -> Self {
+        Self { indexes, ..self }
     }
 
     /// Returns this change such that a keyspace which it creates has hash tags, if `has_hash_tags` is set.
@@ -79,11 +90,20 @@ impl KeyspaceChange {
         self
     }
 
+    /// Returns the lowest feature level at which a request may have this change.
+    pub(crate) fn required_level(&self) -> FeatureLevel {
+        let of_indexes = (!self.indexes.is_empty()).then_some(FeatureLevel::INDEXES);
+        self.settings
+            .required_level()
+            .max(of_indexes.unwrap_or_default())
+    }
+
     fn of_action(name: String, action: KeyspaceAction) -> Self {
         Self {
             name,
             action: Some(action),
             settings: KeyspaceSettings::default(),
+            indexes: IndexChanges::new(),
         }
     }
 }

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use crate::api::backup::BackupQuery;
 use crate::api::cache_invalidation::InvalidationQuery;
 use crate::api::field_selection::FieldSelection;
+use crate::api::index_query::IndexQuery;
 use crate::api::key_count::CountKind;
 use crate::api::read_levels::ShardSession;
 use crate::api::transaction::TransactionComparison;
@@ -34,7 +35,7 @@ impl Read {
         let reads_keys = self.query.single_key().is_some()
             || matches!(
                 self.query,
-                Query::Scan { .. } | Query::Range { .. } | Query::Validate { .. }
+                Query::Scan { .. } | Query::Index(_) | Query::Range { .. } | Query::Validate { .. }
             );
         self.level == ReadLevel::Linearizable && reads_keys || self.is_tentative()
     }
@@ -237,6 +238,9 @@ pub enum Query {
         /// The first name.
         from: Bytes,
     },
+    /// Reads keys in the order of a secondary index. Returns [`ReadResult::Page`](super::ReadResult::Page). Requires
+    /// feature level `INDEXES`.
+    Index(Box<IndexQuery>),
 }
 
 impl Query {
@@ -261,6 +265,7 @@ impl Query {
             | Self::Range { .. }
             | Self::BackupDelta(_)
             | Self::Invalidation(_)
+            | Self::Index(_)
             | Self::LeasePage { .. }
             | Self::RecoveredWrites { .. } => false,
         }
@@ -298,6 +303,7 @@ impl Query {
             | Self::RecoveredWrites { shard, .. } => *shard,
             Self::BackupDelta(query) => query.shard,
             Self::Invalidation(query) => query.shard,
+            Self::Index(query) => query.shard,
             Self::Changes(query) => query.group.shard,
         }
     }

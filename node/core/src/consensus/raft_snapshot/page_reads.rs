@@ -45,7 +45,10 @@ impl PageSource {
         let (mut bytes, mut done) = (0_usize, true);
         for (start, to) in ranges_after(self.group, &after) {
             let kind = start.first().copied().and_then(RecordKind::from_number);
-            let is_loaded = matches!(kind, Some(RecordKind::Version | RecordKind::Expiry));
+            let is_loaded = matches!(
+                kind,
+                Some(RecordKind::Version | RecordKind::Expiry | RecordKind::IndexEntry)
+            );
             self.view.scan(&start, &to, &mut |key, value| {
                 if bytes >= self.page_bytes {
                     done = false;

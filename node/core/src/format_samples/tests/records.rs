@@ -183,6 +183,7 @@ fn catalog_sections(records: &mut Records) {
         }
     });
     records.catalog_section(9, |catalog| catalog.busy_nodes = generate(0));
+    records.catalog_section(14, |catalog| catalog.indexes = generate(0));
     records.catalog_section(12, |catalog| {
         catalog.level = FeatureLevel::KEYSPACE_SETTINGS;
         catalog.lineages.update(KeyspaceId(3), |record| {
@@ -276,6 +277,22 @@ fn records_by_level(records: &mut Records) {
             |key, bytes| keys::ShardMetaKey::decode_record(key, bytes),
         );
     }
+
+    records.record(
+        "ShardMeta.indexes",
+        &keys::ShardMetaKey::encode(generate(0)),
+        ShardMeta {
+            indexes: generate(0),
+            ..shard_meta_at(FeatureLevel::INDEXES)
+        },
+        keys::ShardMetaKey::encode_record,
+        |key, bytes| keys::ShardMetaKey::decode_record(key, bytes),
+    );
+    records.bytes(
+        "IndexEntry",
+        &keys::IndexEntryKey::encode(SHARD, generate(0), b"position"),
+        &keys::IndexEntryKey::encode_record(HEADER),
+    );
 }
 
 /// Checks a generated value of a kind whose `encode_record` and `decode_record` have the given form.

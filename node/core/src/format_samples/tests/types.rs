@@ -60,6 +60,7 @@ fn check_other_enums(file: &mut SampleFile) {
     check_each! { check_enum, file, [
         catalog::conflict_policy::ConflictPolicy,
         catalog::GroupReport,
+        catalog::indexes::FieldType,
         catalog::keyspace_settings::Setting,
         catalog::LeaseGraceReport,
         catalog::MirrorMoveStep,
@@ -145,6 +146,7 @@ fn check_structs(file: &mut SampleFile) {
         store::keys::OpIdRecord,
         store::keys::TrimmedWrites,
         store::meta::DeletionLogState,
+        store::shard_indexes::ShardIndexes,
         store::txn_records::CommitDecision,
         store::txn_records::TransactionIntent,
     ]}

@@ -22,6 +22,7 @@ use crate::api::transaction::WrittenParts;
 use crate::api::write::{Effect, ProposalWaiter, WriteIntent};
 use crate::catalog::conflict_policy::ConflictPolicy;
 use crate::catalog::feature_level::FeatureLevel;
+use crate::catalog::indexes::{Index, IndexId};
 use crate::error::Error;
 use crate::log::outbox_trim::TrimOutboxOp;
 use crate::log::two_phase::{DecideOp, PrepareOp, ResolveOp, TransactOp};
@@ -400,6 +401,20 @@ pub enum Op {
     DropInheritance,
     /// Removes traces of erased keys (`shard::erasure`). Requires feature level `ERASURE`.
     Erase(Box<Removal>, ProposalWaiter),
+    /// Replaces the shard's secondary indexes with those of the catalog. Requires feature level `INDEXES`.
+    SetIndexes {
+        /// The catalog's revision. An older one than the shard has seen is ignored.
+        revision: u64,
+        /// The indexes, in the order of their names.
+        indexes: Vec<Index>,
+    },
+    /// Adds keys to an unfinished index, from its cursor on. Requires feature level `INDEXES`.
+    BuildIndex {
+        /// The index.
+        id: IndexId,
+        /// The number of keys. If fewer remain, the index is complete.
+        keys: u32,
+    },
 }
 
 /// A page of a bulk copy (`shard::staged_pages`).

@@ -10,6 +10,7 @@ use crate::api::write::{Effect, WriteIntent};
 impl Op {
     /// Returns an upper estimate of the encoded size in bytes. Used to decide how many operations
     /// fit in one entry.
+    #[expect(clippy::too_many_lines, reason = "one arm for each operation")]
     pub fn encoded_bytes(&self) -> usize {
         let variable = match self {
             Self::Write(write) => write.variable_bytes(),
@@ -32,6 +33,10 @@ impl Op {
                 ..
             } => op_ids_bytes(snapshot, operations),
             Self::StagePage(op) => op.records.len(),
+            Self::SetIndexes { indexes, .. } => indexes
+                .iter()
+                .map(|index| index.definition.size_bytes())
+                .sum(),
             Self::TrimOutbox { through } | Self::SetPromotionBase { base: through } => {
                 through.len() * DOT_BYTES
             }
@@ -62,6 +67,7 @@ impl Op {
             | Self::InstallPages
             | Self::DropInheritance
             | Self::CountLiveBytes
+            | Self::BuildIndex { .. }
             | Self::Fence { .. }
             | Self::Resolve(_) => 0,
             Self::Degrade { zones } => zones.len() * DOT_BYTES,

@@ -62,6 +62,10 @@ impl DamagedValues {
         self.0.is_empty()
     }
 
+    pub(in crate::shard) fn contains(&self, dot: Dot) -> bool {
+        self.find_by_dot(dot).is_some()
+    }
+
     fn find_by_dot(&self, dot: Dot) -> Option<&DamagedValue> {
         let found = self.0.iter().find(|(damaged, _)| *damaged == dot);
         found.map(|(_, value)| value)

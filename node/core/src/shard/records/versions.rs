@@ -18,6 +18,7 @@ use super::live_bytes::RecordBytes;
 use crate::catalog::feature_level::FeatureLevel;
 use crate::error::Error;
 use crate::shard::applier::{Applier, LoadedKey};
+use crate::shard::indexes::maintenance;
 use crate::store::keys::{
     ConflictKey, DeleteConflictKey, ExpiryKey, FieldConflictKey, LwwLosers, RecordKind,
     ShardPrefix, SubkeySummary, TombstoneKey, VersionKey,
@@ -309,6 +310,7 @@ impl Applier<'_, '_, '_> {
         mut state: LoadedKey,
         header: RecordHeader,
     ) -> Result<(), Error> {
+        maintenance::note_change(self, key)?;
         self.update_indexes(
             key,
             &state.indexed,

@@ -285,7 +285,7 @@ fn op_id_or_metadata_record_with_an_unknown_format_is_rejected() {
     let zone = populated_zone();
     let group = zone.shard.group();
     let (order, _) = records(&zone, RecordKind::OpOrder).swap_remove(0);
-    for (store_key, expected_format) in [(ShardMetaKey::encode(group), 14), (order.clone(), 2)] {
+    for (store_key, expected_format) in [(ShardMetaKey::encode(group), 15), (order.clone(), 2)] {
         let zone = populated_zone();
         let mut batch = Batch::new();
         batch.put(store_key.clone(), bytes("\u{63}"));

@@ -348,3 +348,102 @@ fn operation_that_needs_a_damaged_value_fails() {
         );
     }
 }
+
+fn indexed_replica() -> ValueLogReplica {
+    let mut replica = ValueLogReplica::new();
+    for op in indexes::create("") {
+        replica.apply(op).unwrap();
+    }
+    replica
+}
+
+#[test]
+fn erasure_removes_the_index_entry_of_a_value_that_was_deleted_while_damaged() {
+    let mut replica = indexed_replica();
+    let json = format!(
+        r#"{{"s":"secret","padding":"{}"}}"#,
+        " ".repeat(VALUE_BYTES)
+    );
+    replica
+        .apply(Op::Write(write(1, value(&json), WriteIntent::Blind)))
+        .unwrap();
+    replica.damage_all();
+    replica
+        .apply(Op::Write(write(2, Content::Tombstone, WriteIntent::Blind)))
+        .unwrap();
+    let keys = vec![(bytes("k"), vec![Dot::new(incarnation(1), 2)])];
+    replica.apply(Op::DropTombstones { keys }).unwrap();
+
+    let found = indexes::run(&replica.engine, indexes::query("", "secret"), None);
+    assert_eq!(found, Ok((Vec::new(), 1)));
+
+    let stage = crate::erasure::ErasureStage::Keys;
+    let survey = |replica: &ValueLogReplica| {
+        crate::erasure::survey_shard(&replica.engine, SHARD_PREFIX, b"k", stage).unwrap()
+    };
+    let [request] = &survey(&replica).take_requests(SHARD_PREFIX, &bytes("k"), stage, false)[..]
+    else {
+        panic!("a follower must send the entry");
+    };
+    replica
+        .apply(Op::Erase(
+            Box::new(request.removal.clone()),
+            ProposalWaiter::default(),
+        ))
+        .unwrap();
+    assert!(survey(&replica).is_clean());
+}
+
+/// Replaces a sibling that shares its term with a damaged one, and queries that term.
+fn query_term_of_damaged_sibling(bugs: InjectedBugs) -> Result<(Vec<String>, usize), Error> {
+    let json = |term: &str, fill| {
+        value(&format!(
+            r#"{{"s":"{term}","p":"{}"}}"#,
+            str::repeat(fill, VALUE_BYTES)
+        ))
+    };
+    let mut replica = indexed_replica();
+    replica.shard = Shard::load(replica.shard.group(), &replica.engine, bugs)?.unwrap();
+    replica.apply(Op::Write(write(1, json("x", "a"), WriteIntent::Blind)))?;
+    replica.damage_all();
+
+    let mut replaced = CausalContext::default();
+    for (number, term) in [(1, "x"), (2, "y")] {
+        let mut op = merge(&replica, 2, 0, op_id(1 + number), replaced.clone());
+        if let Op::Merge { effects, .. } = &mut op {
+            effects[0].content = json(term, "b");
+        }
+        replica.apply(op)?;
+        replaced.insert(Dot::new(incarnation(2), number));
+    }
+    indexes::run(&replica.engine, indexes::query("", "x"), None)
+}
+
+#[test]
+fn query_fails_instead_of_missing_a_damaged_sibling() {
+    let mut bugs = InjectedBugs::default();
+    assert_eq!(
+        query_term_of_damaged_sibling(bugs).unwrap_err().reason(),
+        "CORRUPTION"
+    );
+
+    bugs.indexes.delete_despite_damage = meridian_storage::BugSwitch::ON;
+    assert_eq!(query_term_of_damaged_sibling(bugs), Ok((Vec::new(), 1)));
+}
+
+#[test]
+fn build_is_not_proposed_over_a_damaged_value() {
+    let mut replica = ValueLogReplica::new();
+    replica.apply(put(1, 0)).unwrap();
+    for op in indexes::create("") {
+        replica.apply(op).unwrap();
+    }
+    let plan = |replica: &ValueLogReplica| {
+        let state = replica.shard.meta().indexes.unfinished().unwrap();
+        crate::shard::indexes::build::plan_step(&replica.engine, SHARD_PREFIX, state, &mut 10)
+    };
+
+    assert!(plan(&replica).is_ok());
+    replica.damage_all();
+    assert_eq!(plan(&replica).unwrap_err().reason(), "CORRUPTION");
+}

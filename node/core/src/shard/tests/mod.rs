@@ -14,6 +14,7 @@ mod counters;
 mod damaged_values;
 mod determinism;
 mod expiry;
+mod indexes;
 mod leases;
 mod live_bytes;
 mod lww;

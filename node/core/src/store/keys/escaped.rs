@@ -33,3 +33,10 @@ pub(super) fn split(escaped: &[u8]) -> Option<(Vec<u8>, &[u8])> {
         }
     }
 }
+
+/// Returns the bytes after the escaped key at the start of `escaped`, or `None` if it has no end.
+pub(crate) fn skip(escaped: &[u8]) -> Option<&[u8]> {
+    let mut pairs = escaped.windows(TERMINATOR_BYTES);
+    let end = pairs.position(|pair| pair == [0, KEY_TERMINATOR])?;
+    escaped.get(end + TERMINATOR_BYTES..)
+}

@@ -19,10 +19,11 @@ mod commit_decision;
 mod conflict;
 mod delete_conflict;
 mod deletion_log;
-mod escaped;
+pub(crate) mod escaped;
 mod expiry;
 mod field_conflict;
 mod history;
+mod index_entry;
 mod lease;
 mod local_change;
 mod log_entry_ops;
@@ -59,6 +60,7 @@ pub use deletion_log::DeletionLogKey;
 pub use expiry::ExpiryKey;
 pub use field_conflict::FieldConflictKey;
 pub use history::{HistoryHead, HistoryHeadKey, Inheritance, InheritedPageKey};
+pub use index_entry::IndexEntryKey;
 pub use lease::{LeaseKey, LeasedKey};
 pub use local_change::{LocalChange, LocalChangeKey};
 pub use log_entry_ops::{LogEntryOps, LogEntryOpsKey, LogEntryOpsSummary, RawLogEntryOps};
@@ -173,6 +175,8 @@ pub enum RecordKind {
     MirrorShard = 0x21,
     /// The number of the generation of a keyspace that a mirror zone serves.
     MirrorPointer = 0x22,
+    /// An entry of a secondary index. Suffix: the id of the index, then the position.
+    IndexEntry = 0x23,
     /// A committed write that is retained for replication to other zones and for watches. Suffix:
     /// its dot.
     Outbox = 0x80,
@@ -194,7 +198,7 @@ pub enum RecordKind {
 
 impl RecordKind {
     /// All kinds, in ascending order of their numbers.
-    pub const ALL: [Self; 39] = [
+    pub const ALL: [Self; 40] = [
         Self::Version,
         Self::Conflict,
         Self::Tombstone,
@@ -227,6 +231,7 @@ impl RecordKind {
         Self::MirrorVersion,
         Self::MirrorShard,
         Self::MirrorPointer,
+        Self::IndexEntry,
         Self::Outbox,
         Self::RaftEntry,
         Self::RaftState,
@@ -333,7 +338,7 @@ pub fn successor(key: &[u8]) -> Vec<u8> {
 }
 
 /// The kinds that make up the state of a shard and are included in its Raft snapshot.
-const SHARD_STATE: [RecordKind; 22] = [
+const SHARD_STATE: [RecordKind; 23] = [
     RecordKind::Version,
     RecordKind::Conflict,
     RecordKind::RecoveredWrite,
@@ -353,6 +358,7 @@ const SHARD_STATE: [RecordKind; 22] = [
     RecordKind::DeleteConflict,
     RecordKind::History,
     RecordKind::FieldConflict,
+    RecordKind::IndexEntry,
     RecordKind::Outbox,
     RecordKind::Change,
     RecordKind::StagedPage,
@@ -379,7 +385,7 @@ pub fn group_state_ranges(group: GroupId) -> Vec<(Vec<u8>, Vec<u8>)> {
 
 /// Returns the key ranges that hold nearly all of a keyspace's data on a node, in its replicas and
 /// mirrors.
-pub fn keyspace_data_ranges(keyspace: KeyspaceId) -> [(Vec<u8>, Vec<u8>); 6] {
+pub fn keyspace_data_ranges(keyspace: KeyspaceId) -> [(Vec<u8>, Vec<u8>); 7] {
     let kinds = [
         RecordKind::Version,
         RecordKind::Tombstone,
@@ -387,6 +393,7 @@ pub fn keyspace_data_ranges(keyspace: KeyspaceId) -> [(Vec<u8>, Vec<u8>); 6] {
         RecordKind::Expiry,
         RecordKind::MemberIndex,
         RecordKind::MirrorVersion,
+        RecordKind::IndexEntry,
     ];
     kinds.map(|kind| keyspace_range(kind, keyspace))
 }

@@ -56,6 +56,10 @@ pub(super) fn reads_key(query: &Query, key: &Bytes) -> bool {
         | Query::Reserving { key: read, .. }
         | Query::Metadata { key: read } => read == key,
         Query::Scan { from, to, .. } | Query::Range { from, to, .. } => within(from, to.as_deref()),
+        Query::Index(query) => {
+            let (from, to) = query.selection.key_range();
+            within(&from, to.as_deref())
+        }
         Query::Digest { .. } | Query::DigestPage { .. } | Query::Count { .. } => true,
         Query::BackupDelta(request) => !matches!(
             request.selection,
@@ -95,6 +99,10 @@ pub(crate) fn blocking_transactions(locks: &ShardLocks, query: &Query) -> BTreeS
         Query::Scan { from, to, .. } | Query::Range { from, to, .. } => {
             locks.writers_in(from, to.as_deref())
         }
+        Query::Index(query) => {
+            let (from, to) = query.selection.key_range();
+            locks.writers_in(&from, to.as_deref())
+        }
         Query::Digest { .. }
         | Query::DigestPage { .. }
         | Query::Count { .. }
@@ -117,6 +125,7 @@ pub(crate) fn blocking_transactions(locks: &ShardLocks, query: &Query) -> BTreeS
 fn is_multi_key(query: &Query) -> bool {
     match query {
         Query::Scan { .. }
+        | Query::Index(_)
         | Query::Range { .. }
         | Query::Digest { .. }
         | Query::DigestPage { .. }

@@ -84,6 +84,8 @@ impl Shard {
     ) -> T {
         let mut copy = Self::create(self.group, self.meta.incarnation, self.injected_bugs);
         copy.meta = self.meta.clone();
+        // Index entries do not count toward a quota.
+        copy.meta.indexes.all.clear();
         let header = RecordHeader {
             index: self.meta.applied + 1,
             hlc: self.meta.hlc.tick(now_ms.unwrap_or(0)),
