@@ -263,6 +263,24 @@ pub enum InjectedBug {
     BoundsIgnoreIncrement,
     /// An erasure does not wait until the Raft logs are compacted.
     ErasureSkipsLogs,
+    /// Of a key's siblings, only the last-writer-wins winner is indexed.
+    IndexOnlyWinner,
+    /// A query returns the key of every index entry without checking it.
+    IndexTrustsEntries,
+    /// A map keeps its index entries after a clear.
+    IndexIgnoresClears,
+    /// A write deletes index entries although a surviving sibling is unreadable.
+    IndexDeletesDespiteDamage,
+    /// Writes do not maintain an unfinished index.
+    IndexBuildIgnoresWrites,
+    /// An unfinished index serves queries.
+    IndexServesUnfinished,
+    /// A shard takes its indexes from an older catalog.
+    IndexFollowsStaleCatalog,
+    /// A bulk load adds no index entries.
+    IndexOmitsLoads,
+    /// A query in a view misses the transactions that were resolved after the view was opened.
+    IndexOmitsOverlay,
 }
 
 impl InjectedBug {
@@ -340,6 +358,15 @@ impl InjectedBug {
             Self::LeaseHandoverWithoutTime => &mut bugs.lease_handover_without_time,
             Self::BoundsIgnoreIncrement => &mut bugs.bounds_ignore_increment,
             Self::ErasureSkipsLogs => &mut bugs.erasure_skips_logs,
+            Self::IndexOnlyWinner => &mut bugs.indexes.only_winner,
+            Self::IndexTrustsEntries => &mut bugs.indexes.unchecked_candidates,
+            Self::IndexIgnoresClears => &mut bugs.indexes.ignore_clears,
+            Self::IndexDeletesDespiteDamage => &mut bugs.indexes.delete_despite_damage,
+            Self::IndexBuildIgnoresWrites => &mut bugs.indexes.ignore_writes_in_build,
+            Self::IndexServesUnfinished => &mut bugs.indexes.serve_unfinished,
+            Self::IndexFollowsStaleCatalog => &mut bugs.indexes.follow_stale_catalog,
+            Self::IndexOmitsLoads => &mut bugs.indexes.load_omits_entries,
+            Self::IndexOmitsOverlay => &mut bugs.indexes.overlay_omits_entries,
             Self::EndsStayHere => &mut bugs.counter_ttl_stays_local,
             Self::HeedRetired => &mut bugs.accept_retired_zone,
             Self::RetireWithoutComparing => &mut bugs.retire_skips_anti_entropy,

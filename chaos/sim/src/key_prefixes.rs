@@ -29,6 +29,9 @@ pub const LEASED_PREFIX: &str = "n/leased/";
 /// The prefixes of the tenants that are erased, without and with transactions.
 pub const ERASED_PREFIXES: [&str; 2] = ["n/erased/", "x/erased/"];
 
+/// The prefixes of the keys with indexed fields, with TTLs and with transactions.
+pub const INDEXED_PREFIXES: [&str; 2] = ["n/ttl/indexed/", "x/indexed/"];
+
 /// Returns the prefix of the keys that are attached to leases after `era` forced promotions. The next one makes them ordinary keys.
 pub fn leased_prefix(era: usize) -> String {
     format!("{LEASED_PREFIX}{era}/")

@@ -20,6 +20,7 @@ use meridian_core::api::request::{
 };
 use meridian_core::api::write::Effect;
 use meridian_core::catalog::conflict_policy::ConflictPolicy;
+use meridian_core::catalog::indexes::{IndexChanges, NamedIndexes};
 use meridian_core::catalog::keyspace_settings::KeyspaceSettings;
 use meridian_core::catalog::{Mode, Policy};
 use meridian_core::ids::{KeyspaceId, ShardId};
@@ -78,6 +79,7 @@ pub struct RestoreClient {
     policy: Policy,
     conflicts: ConflictPolicy,
     shards: u16,
+    indexes: IndexChanges,
     streams: Vec<RestoreStream>,
     op_floor_ms: u64,
     keyspace: Option<KeyspaceId>,
@@ -199,6 +201,7 @@ impl RestoreClient {
             policy: Policy { epoch: 0, ..policy },
             conflicts,
             shards: backup.shards.len().saturating_as::<u16>(),
+            indexes: IndexChanges::new(),
             streams: split_into_streams(backup, nonce, sorts),
             op_floor_ms,
             keyspace: None,
@@ -206,6 +209,18 @@ impl RestoreClient {
             loaded: BTreeMap::new(),
             is_finished: false,
             scans: BTreeMap::new(),
+        }
+    }
+
+    /// Gives the restored keyspace these indexes. The audit then checks their entries.
+    #[must_use]
+    pub fn with_indexes(self, indexes: NamedIndexes) -> Self {
+        let indexes = indexes
+            .into_iter()
+            .map(|(name, index)| (name, Some(index.definition)));
+        Self {
+            indexes: indexes.collect(),
+            ..self
         }
     }
 
@@ -307,6 +322,7 @@ impl RestoreClient {
                     near,
                     KeyspaceChange::restore(create)
                         .with_settings(settings)
+                        .with_indexes(self.indexes.clone())
                         .into(),
                 ))
             }

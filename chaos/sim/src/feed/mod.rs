@@ -310,14 +310,11 @@ impl FeedRun {
                 ConflictPolicy::Newest { keep_ms }
             },
         );
-        let change = KeyspaceChange {
-            name: KEYSPACE.to_owned(),
-            action: None,
-            settings: KeyspaceSettings {
-                conflicts,
-                ..KeyspaceSettings::default()
-            },
+        let settings = KeyspaceSettings {
+            conflicts,
+            ..KeyspaceSettings::default()
         };
+        let change = KeyspaceChange::of_settings(KEYSPACE, settings);
         self.request_until(
             "a change of the conflict policy",
             Some(&change.into()),

@@ -250,6 +250,9 @@ impl Scenario {
                 if scenario.has_feature("collections") {
                     scenario.injected_bugs.tiny_collections = meridian_storage::BugSwitch::ON;
                 }
+                if scenario.has_feature("indexes") {
+                    scenario.bounds.index_build_keys = 4 << (scenario.seed % 4);
+                }
                 if scenario.has_caches && scenario.has_feature("history") {
                     scenario.bounds.watch_bytes = ConfigurableLimits::default().watch_bytes;
                 }

@@ -9,6 +9,7 @@ mod consumers;
 mod counters;
 mod erasures;
 mod faults;
+pub(crate) mod indexes;
 mod inspections;
 mod key_value;
 mod leased_keys;
@@ -56,5 +57,6 @@ pub(crate) fn ordinary(scenario: &Scenario) -> Vec<Box<dyn Workload>> {
         Box::new(leased_keys::LeasedKeys::new(scenario)),
         Box::new(consumers::Consumers::new(scenario)),
         Box::new(erasures::Erasures::new(scenario)),
+        Box::new(indexes::Indexes::new(scenario)),
     ]
 }

@@ -75,7 +75,10 @@ pub(super) fn restore_latest_backup(sim: &mut OrdinarySimulation) -> CheckerResu
         conflicts,
         (backup.view, sorts),
         floor_ms,
-    );
+    )
+    .with_indexes(crate::workloads::indexes::indexes_in(
+        &sim.cluster.nodes.newest_catalog(),
+    ));
 
     let mut state = RestoreState {
         backup,

@@ -20,15 +20,19 @@ fn options(seed: u64, mode: Mode) -> RunOptions {
 
 /// Asserts that an early seed fails with `bug`. `expected` is the check, or a part of its message.
 fn assert_detected(mode: Mode, bug: InjectedBug, expected: &str) {
+    assert_detected_with(|seed| options(seed, mode), bug, expected);
+}
+
+fn assert_detected_with(options: impl Fn(u64) -> RunOptions, bug: InjectedBug, expected: &str) {
     let is_detected = |seed| {
         let options = RunOptions {
             injected_bugs: bug.switches(),
-            ..options(seed, mode)
+            ..options(seed)
         };
         let violation = run(options, TraceWriter::default()).violation;
         violation.is_some_and(|found| found.check == expected || found.message.contains(expected))
     };
-    assert!((1..=60).any(is_detected));
+    assert!((1..=60).any(is_detected), "{bug:?}");
 }
 
 #[test]
@@ -36,6 +40,7 @@ fn all_features_work_together_in_each_mode() {
     for mode in [Mode::Async, Mode::Sync, Mode::Snapshot] {
         let mut names = vec![
             "erasures",
+            "indexes",
             "inspections",
             "reservations",
             "retries",
@@ -59,6 +64,52 @@ fn bound_that_ignores_the_increment_is_detected() {
 #[test]
 fn erasure_that_leaves_entries_in_the_raft_logs_is_detected() {
     assert_detected(Mode::Sync, InjectedBug::ErasureSkipsLogs, "erasures");
+}
+
+#[test]
+fn query_that_differs_from_a_scan_is_detected() {
+    for bug in [
+        InjectedBug::IndexOnlyWinner,
+        InjectedBug::IndexTrustsEntries,
+        InjectedBug::IndexBuildIgnoresWrites,
+        InjectedBug::IndexServesUnfinished,
+    ] {
+        assert_detected(Mode::Async, bug, "but a scan of its view has");
+    }
+    assert_detected(
+        Mode::Sync,
+        InjectedBug::IndexOmitsOverlay,
+        "but a scan of its view has",
+    );
+}
+
+#[test]
+fn index_that_differs_from_its_keys_is_detected() {
+    assert_detected(
+        Mode::Async,
+        InjectedBug::IndexIgnoresClears,
+        "a secondary index",
+    );
+
+    let with_loads = |seed| RunOptions {
+        alters: ScenarioToggle::Always,
+        splits: ScenarioToggle::Always,
+        ..options(seed, Mode::Async)
+    };
+    assert_detected_with(
+        with_loads,
+        InjectedBug::IndexOmitsLoads,
+        "a secondary index",
+    );
+}
+
+#[test]
+fn shard_that_returns_to_older_indexes_is_detected() {
+    assert_detected(
+        Mode::Sync,
+        InjectedBug::IndexFollowsStaleCatalog,
+        "has returned to the indexes",
+    );
 }
 
 #[test]

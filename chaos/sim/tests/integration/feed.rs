@@ -112,14 +112,7 @@ fn written_for(seconds: u64, catch_up_bytes: u64) -> (WanCluster, KeyspaceId) {
         ..KeyspaceSettings::default()
     };
     cluster
-        .call(
-            0,
-            KeyspaceChange {
-                name: "data".to_owned(),
-                action: None,
-                settings,
-            },
-        )
+        .call(0, KeyspaceChange::of_settings("data", settings))
         .unwrap();
     cluster.run(1_000);
 

@@ -13,6 +13,7 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use meridian_core::catalog::Catalog;
+use meridian_core::salvage::has_complete_state;
 use meridian_core::store::keys::{RecordKind, VersionKey};
 use meridian_storage::{Engine, Read, StorageError};
 
@@ -163,19 +164,11 @@ fn restore_value_files(cluster: &mut Cluster) -> bool {
 
 /// Flips bytes in some of the values on `node`, and returns whether it found any to damage.
 pub(super) fn flip_values(cluster: &mut Cluster, node: usize) -> Result<bool, StorageError> {
-    let machine = cluster
-        .nodes
-        .get(node)
-        .filter(|machine| !machine.has_failed());
-    let Some((machine, catalog)) = machine.zip(machine.and_then(SimNode::catalog)) else {
+    let targets = find_targets(cluster, node)?;
+    let Some((targets, machine)) = targets.zip(cluster.nodes.get(node)) else {
         return Ok(false);
     };
-    let mut targets = CorruptionTargets::find(machine, &catalog)?;
-    if cluster.scenario.has_rebuilds() {
-        targets
-            .records
-            .retain(|key| !is_last_intact_copy(cluster, node, key));
-    }
+
     let rng = &mut cluster.damage.rng;
     let mut damaged = 0;
     for _ in 0..rng.between(1, RECORDS_MAX) {
@@ -189,6 +182,33 @@ pub(super) fn flip_values(cluster: &mut Cluster, node: usize) -> Result<bool, St
         cluster.note(format_args!("corrupt {damaged} values n{}", node + 1));
     }
     Ok(damaged > 0)
+}
+
+/// Returns the records that may be damaged on `node`, unless it is stopped or its salvage is unfinished.
+fn find_targets(cluster: &Cluster, node: usize) -> Result<Option<CorruptionTargets>, StorageError> {
+    let machine = cluster
+        .nodes
+        .get(node)
+        .filter(|machine| !machine.has_failed());
+    let Some((machine, catalog)) = machine.zip(machine.and_then(SimNode::catalog)) else {
+        return Ok(None);
+    };
+
+    // A salvaged replica points into lost value files until a Raft snapshot replaces it.
+    let mut groups = catalog.keyspaces.values().flat_map(|one| &one.groups);
+    if cluster.losses.node_with_lost_tail == Some(node)
+        && groups.any(|group| has_complete_state(&**machine.disk.engine(), group.id) == Ok(false))
+    {
+        return Ok(None);
+    }
+
+    let mut targets = CorruptionTargets::find(machine, &catalog)?;
+    if cluster.scenario.has_rebuilds() {
+        targets
+            .records
+            .retain(|key| !is_last_intact_copy(cluster, node, key));
+    }
+    Ok(Some(targets))
 }
 
 /// Returns whether the record `key` is damaged on another node, and no third node has the same
