@@ -108,6 +108,7 @@ pub use transaction::{
 pub use values::constants::{DEFAULT_KEYSPACE, MESSAGE_SIZE_BYTES_MAX};
 pub use values::entry::{Entry, Expiry, LostField, Map};
 pub use values::error::{Effect, Error, ErrorKind};
+pub use values::index_query::IndexQuery;
 pub use values::options::{
     Intent, OnBehind, ReadLevel, ReadOptions, ScanQuery, WriteLevel, WriteOptions,
 };

@@ -57,6 +57,10 @@ reasons! {
     /// The node does not support the write's condition or overwrite mode (its
     /// [`Intent`](crate::Intent)), because the node is older than the client.
     INTENT_UNSUPPORTED,
+    /// The secondary index is not complete yet where the query was served.
+    INDEX_BUILDING,
+    /// The keyspace has no secondary index of this name.
+    INDEX_NOT_FOUND,
     /// An internal error occurred in the node.
     INTERNAL,
     /// An argument of the request is invalid.

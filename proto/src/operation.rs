@@ -41,6 +41,7 @@ macro_rules! no_single_write {
             | Operation::ReservingGet(_)
             | Operation::Scan(_)
             | Operation::DescendingScan(_)
+            | Operation::Query(_)
             | Operation::Validate(_)
             | Operation::Transact(_)
     };
@@ -105,13 +106,15 @@ impl Operation {
         }
     }
 
-    /// Returns the level of a get or a scan, if it has one.
+    /// Returns the level of a get, a scan or a query, if it has one.
     #[must_use]
     pub const fn read_level(&self) -> Option<&ReadLevel> {
         if let Self::Get(get) = self {
             get.level.as_ref()
         } else if let Self::Scan(scan) | Self::DescendingScan(scan) = self {
             scan.level.as_ref()
+        } else if let Self::Query(query) = self {
+            query.level.as_ref()
         } else {
             None
         }

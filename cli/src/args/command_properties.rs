@@ -48,8 +48,10 @@ impl ClusterCommand {
     /// reader closes the pipe.
     pub(crate) fn only_prints(&self) -> bool {
         let is_stdout = |export: &ExportArgs| export.file == Path::new("-");
-        matches!(self, Self::Scan(_) | Self::Conflicts(_) | Self::Top(_))
-            || matches!(self, Self::Export(export) if is_stdout(export))
+        matches!(
+            self,
+            Self::Scan(_) | Self::Query(_) | Self::Conflicts(_) | Self::Top(_)
+        ) || matches!(self, Self::Export(export) if is_stdout(export))
     }
 
     /// Returns the key range that the command reads, if it reads one.

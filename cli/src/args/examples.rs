@@ -54,6 +54,19 @@ Each line has a key and its value, separated by a tab. Tabs, line breaks and bac
 as \\t, \\n, \\r and \\\\. A key with conflicting values has three columns: the key, the word CONFLICT,
 and all of its values.";
 
+pub(super) const INDEX: &str = "\
+Examples:
+  kv index create by-status --prefix ticket/ --field status:text --field updated:number
+  kv index create by-owner --prefix '{*}/ticket/' --field owner.name:text";
+
+pub(super) const QUERY: &str = "\
+Examples:
+  kv query by-status open --descending --limit 20
+  kv query by-status open --from 1700000000
+  kv query by-owner alice --tag acme
+
+The output is that of `kv scan`. A key in conflict is listed if any of its values matches.";
+
 pub(super) const RESOLVE: &str = "\
 Examples:
   kv resolve greeting --choose DOT        # keep one value; DOT is its write id, as shown by `kv get greeting`

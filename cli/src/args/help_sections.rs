@@ -18,6 +18,7 @@ const SECTIONS: [(&str, &[&str]); 7] = [
             "delete",
             "erase",
             "scan",
+            "query",
             "count",
             "ttl",
             "expire",
@@ -39,7 +40,14 @@ const SECTIONS: [(&str, &[&str]); 7] = [
     ("Locks", &["lock", "lease"]),
     (
         "Keyspaces",
-        &["keyspace", "mirror", "failover", "promote", "divergence"],
+        &[
+            "keyspace",
+            "index",
+            "mirror",
+            "failover",
+            "promote",
+            "divergence",
+        ],
     ),
     (
         "Zones and nodes",

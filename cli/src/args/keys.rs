@@ -189,22 +189,28 @@ impl RangeArgs {
 
 #[derive(Clone, Debug, Args)]
 #[command(after_help = examples::SCAN)]
-#[expect(clippy::struct_excessive_bools, reason = "they are independent flags")]
 pub(crate) struct ScanArgs {
     #[command(flatten)]
     pub(crate) range: RangeArgs,
-    /// Print at most this many keys [default: no limit]
-    #[arg(long)]
-    pub(crate) limit: Option<u64>,
-    /// Print keys without their values
-    #[arg(long)]
-    pub(crate) keys_only: bool,
     /// Start at the end of the range, and print the keys in descending order. To continue, pass the last key as --to
     #[arg(long, conflicts_with = "after")]
     pub(crate) descending: bool,
     /// Start after this key (exclusive), for example to continue an earlier scan
     #[arg(long, value_name = "KEY", conflicts_with = "from")]
     pub(crate) after: Option<OsString>,
+    #[command(flatten)]
+    pub(crate) listing: ListingArgs,
+}
+
+/// The output options of `kv scan` and `kv query`.
+#[derive(Clone, Copy, Debug, Args)]
+pub(crate) struct ListingArgs {
+    /// Print at most this many keys [default: no limit]
+    #[arg(long)]
+    pub(crate) limit: Option<u64>,
+    /// Print keys without their values
+    #[arg(long)]
+    pub(crate) keys_only: bool,
     /// Print keys and values unescaped, each followed by a NUL byte (for `xargs -0`)
     #[arg(long, conflicts_with = "json")]
     pub(crate) null: bool,

@@ -19,6 +19,7 @@ mod examples;
 mod fault;
 mod help_sections;
 mod import_export;
+mod indexes;
 mod keys;
 mod keyspace;
 mod keyspace_settings;
@@ -53,6 +54,7 @@ pub(crate) use import_export::{
     Base64Fields, CreationArgs, ExportArgs, ExportFormat, ImportArgs, ImportFormat, InputEncoding,
     Nulls, ParseArgs, RedisSourceArgs, RowEncoding, TtlUnit,
 };
+pub(crate) use indexes::{IndexCommand, QueryArgs};
 pub(crate) use keys::{
     ConflictsArgs, DeleteArgs, EraseArgs, ExpireArgs, GetArgs, KeyArgs, ListingArgs, PutArgs,
     RangeArgs, ResolveArgs, ScanArgs, TtlArgs, WriteArgs,
@@ -210,6 +212,8 @@ pub(crate) enum ClusterCommand {
     Erase(EraseArgs),
     /// List keys and values in key order
     Scan(ScanArgs),
+    /// List the keys that have given values in a secondary index
+    Query(QueryArgs),
     /// Count keys by scanning them. `kv keyspace show` has the total of a keyspace without a scan
     Count(RangeArgs),
     /// Print the seconds until a key expires, or `never`
@@ -253,6 +257,9 @@ pub(crate) enum ClusterCommand {
     /// Create, alter, show, list and delete keyspaces
     #[command(subcommand)]
     Keyspace(KeyspaceCommand),
+    /// Create, list and drop secondary indexes
+    #[command(subcommand)]
+    Index(IndexCommand),
     /// Manage the read-only mirrors of a snapshot keyspace
     #[command(subcommand)]
     Mirror(MirrorCommand),

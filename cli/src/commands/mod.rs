@@ -70,6 +70,7 @@ async fn dispatch(app: &mut App<'_>, command: ClusterCommand) -> CommandResult {
         ClusterCommand::Delete(args) => keys::put_delete::delete(app, args).await,
         ClusterCommand::Erase(args) => Box::pin(keys::erase::run(app, args)).await,
         ClusterCommand::Scan(args) => keys::scan::run(app, args).await,
+        ClusterCommand::Query(args) => keys::scan::query(app, args).await,
         ClusterCommand::Count(range) => keys::scan::count(app, range).await,
         ClusterCommand::Ttl(args) => keys::expiry::ttl(app, args).await,
         ClusterCommand::Expire(args) => keys::expiry::expire(app, args).await,
@@ -90,6 +91,7 @@ async fn dispatch(app: &mut App<'_>, command: ClusterCommand) -> CommandResult {
         ClusterCommand::List(command) => Box::pin(keys::collections::list(app, command)).await,
         ClusterCommand::Resolve(args) => keys::resolve::run(app, args).await,
         ClusterCommand::Keyspace(command) => Box::pin(keyspaces::run(app, command)).await,
+        ClusterCommand::Index(command) => Box::pin(keyspaces::indexes::run(app, command)).await,
         ClusterCommand::Mirror(command) => Box::pin(keyspaces::mirror::run(app, command)).await,
         ClusterCommand::Failover { keyspace, to, wait } => {
             Box::pin(keyspaces::failover(app, keyspace, to, wait)).await

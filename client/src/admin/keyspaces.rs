@@ -42,6 +42,23 @@ impl KeyspaceOptions {
         self.settings.insert(name.to_owned(), value.to_string());
         self
     }
+
+    /// Returns these options with a secondary index of the keys with `prefix`, in which `{*}` stands for any hash tag.
+    /// Each field is `PATH:text` or `PATH:number`.
+    #[must_use]
+    pub fn index(self, name: &str, prefix: &str, fields: &[impl AsRef<str>]) -> Self {
+        let fields: Vec<&str> = fields.iter().map(AsRef::as_ref).collect();
+        self.setting(
+            &format!("index.{name}"),
+            serde_json::json!({"prefix": prefix, "fields": fields}),
+        )
+    }
+
+    /// Returns these options such that an alter drops the secondary index `name`.
+    #[must_use]
+    pub fn without_index(self, name: &str) -> Self {
+        self.setting(&format!("index.{name}"), "")
+    }
 }
 
 impl Admin {

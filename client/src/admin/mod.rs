@@ -1,5 +1,6 @@
 //! Administrative calls, sent to any node, to one node per zone, or to every node.
 
+mod indexes;
 pub(crate) mod keyspaces;
 
 use std::sync::Arc;

@@ -568,6 +568,7 @@ pub(crate) fn can_fail_over(operation: &Operation) -> bool {
         Operation::Scan(scan) | Operation::DescendingScan(scan) => {
             scan.page_token.is_empty() && !scan.stamped && scan.view.is_empty()
         }
+        Operation::Query(query) => query.page_token.is_empty() && query.view.is_empty(),
         // Another zone would count an add a second time. A TTL change or a field change depends on
         // the data that the zone stores.
         Operation::Add(_)

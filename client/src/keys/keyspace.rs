@@ -9,8 +9,10 @@ use std::time::Duration;
 use crate::calls::client::Client;
 use crate::keys::key_operations::copy_bytes;
 use crate::keys::result_streams::Entries;
+use crate::keys::scan::Scan;
 use crate::values::entry::Entry;
 use crate::values::error::Error;
+use crate::values::index_query::IndexQuery;
 use crate::values::options::{Intent, ReadOptions, ScanQuery, WriteOptions};
 use crate::values::results::Written;
 use crate::values::session::Session;
@@ -152,10 +154,19 @@ impl Keyspace {
 
     /// Returns a stream of all entries whose keys start with `prefix`, in key order.
     pub fn scan(&self, prefix: impl AsRef<[u8]>) -> Entries {
-        self.client.scan(self.query(prefix)).into_entries()
+        self.client.scan(self.scan_query(prefix)).into_entries()
     }
 
-    pub(crate) fn query(&self, prefix: impl AsRef<[u8]>) -> ScanQuery {
+    /// Returns a scan of the keys that a secondary index selects, like [`Client::query`]. Unless the query has read
+    /// options, it has those of this handle.
+    pub fn query(&self, mut query: IndexQuery) -> Scan {
+        if query.read == ReadOptions::default() {
+            query.read = self.read.clone();
+        }
+        self.client.query(query)
+    }
+
+    pub(crate) fn scan_query(&self, prefix: impl AsRef<[u8]>) -> ScanQuery {
         ScanQuery {
             prefix: copy_bytes(prefix),
             read: self.read.clone(),

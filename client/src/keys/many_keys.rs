@@ -42,7 +42,7 @@ impl Keyspace {
     /// Returns a stream of the first `limit` entries whose keys start with `prefix`, in key order.
     pub fn scan_first(&self, prefix: impl AsRef<[u8]>, limit: usize) -> Entries {
         self.client()
-            .scan(self.query(prefix))
+            .scan(self.scan_query(prefix))
             .with_limit(limit)
             .into_entries()
     }
@@ -100,7 +100,7 @@ impl Keyspace {
         let query = ScanQuery {
             keys_only: true,
             page_size: PAGE_KEYS_MAX,
-            ..self.query(prefix)
+            ..self.scan_query(prefix)
         };
         self.client().scan(query)
     }

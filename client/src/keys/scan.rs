@@ -1,4 +1,4 @@
-//! Paginated range scans.
+//! Paginated range scans and queries of secondary indexes.
 
 use az::SaturatingAs;
 use bytes::Bytes;
@@ -10,6 +10,7 @@ use crate::calls::client::Client;
 use crate::keys::result_streams::Entries;
 use crate::values::entry::Entry;
 use crate::values::error::Error;
+use crate::values::index_query::IndexQuery;
 use crate::values::options::ScanQuery;
 use crate::values::results::{Page, Versions, parse_scan_response};
 use crate::values::tokens_and_op_ids::SessionToken;
@@ -21,7 +22,7 @@ pub(crate) const PAGE_KEYS_MAX: u32 = 1000;
 const PAGE_KEYS_FIRST: u32 = 100;
 const PAGE_GROWTH: u32 = 4;
 
-/// A paginated scan of a key range, returned by [`Client::scan`].
+/// A paginated scan of a key range, returned by [`Client::scan`], or of an index, returned by [`Client::query`].
 ///
 /// At the default read level, each page is linearizable per shard, but the scan as a whole is not a
 /// snapshot. All pages come from the zone that served the first page.
@@ -29,6 +30,8 @@ const PAGE_GROWTH: u32 = 4;
 pub struct Scan {
     client: Client,
     query: ScanQuery,
+    /// The entries to read instead of the range of `query`.
+    index: Option<IndexQuery>,
     token: Bytes,
     /// The session token returned with the last page.
     session: SessionToken,
@@ -52,6 +55,15 @@ impl Client {
     pub fn scan(&self, query: ScanQuery) -> Scan {
         Scan::new(self, query)
     }
+
+    /// Creates a scan of the keys that a secondary index selects, in the order of the index. Each key comes with all
+    /// of its visible versions, of which at least one matches.
+    ///
+    /// A key whose indexed fields change between two pages can be missed or repeated, except in a
+    /// [`View`](crate::View).
+    pub fn query(&self, query: IndexQuery) -> Scan {
+        Scan::of_index(self, query, Bytes::new())
+    }
 }
 
 impl Scan {
@@ -59,6 +71,7 @@ impl Scan {
         Self {
             client: client.waiting_for_rate_limit(),
             query,
+            index: None,
             token: Bytes::new(),
             session: SessionToken::default(),
             zone: None,
@@ -85,6 +98,20 @@ impl Scan {
         Self {
             view,
             ..Self::new(client, query)
+        }
+    }
+
+    /// Creates a scan of an index. `view` is the token of a snapshot, or empty.
+    pub(crate) fn of_index(client: &Client, index: IndexQuery, view: Bytes) -> Self {
+        let options = ScanQuery {
+            page_size: index.page_size,
+            keys_only: index.keys_only,
+            read: index.read.clone(),
+            ..ScanQuery::default()
+        };
+        Self {
+            index: Some(index),
+            ..Self::from_view(client, options, view)
         }
     }
 
@@ -156,7 +183,9 @@ impl Scan {
         if scan.limit == 0 {
             scan.limit = self.page_keys;
         }
-        let operation = if self.is_descending {
+        let operation = if let Some(index) = &self.index {
+            Operation::Query(index.to_wire(scan, self.is_descending))
+        } else if self.is_descending {
             Operation::DescendingScan(scan)
         } else {
             Operation::Scan(scan)

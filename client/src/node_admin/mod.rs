@@ -124,7 +124,15 @@ impl NodeAdmin {
             self.read(Box::pin(async move { client.hello(request).await }))
         });
         let known = hello.await?.keyspace_settings;
-        settings.keys().find(|name| !known.contains(name)).map_or(Ok(()), |name| {
+        let is_known = |name: &str| {
+            let listed = if name.starts_with("index.") {
+                "index.NAME"
+            } else {
+                name
+            };
+            known.iter().any(|known| known == listed)
+        };
+        settings.keys().find(|name| !is_known(name)).map_or(Ok(()), |name| {
             Err(Error::invalid(format!(
                 "node {} does not know the keyspace setting {name:?}; check the name, or upgrade the nodes first",
                 self.node

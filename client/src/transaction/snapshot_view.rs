@@ -19,6 +19,7 @@ use crate::keys::key_operations::copy_bytes;
 use crate::keys::scan::Scan;
 use crate::values::entry::Entry;
 use crate::values::error::Error;
+use crate::values::index_query::IndexQuery;
 use crate::values::options::{ScanQuery, millis};
 use crate::values::results::Versions;
 
@@ -91,6 +92,12 @@ impl View {
     /// fetched.
     pub fn scan(&self, query: ScanQuery) -> Scan {
         Scan::from_view(&self.client, query, self.token.clone())
+    }
+
+    /// Queries a secondary index like [`Client::query`], as it was when this snapshot was opened. The read level of the
+    /// query is ignored.
+    pub fn query(&self, query: IndexQuery) -> Scan {
+        Scan::of_index(&self.client, query, self.token.clone())
     }
 
     /// Closes the snapshot. If the call fails, the nodes release the snapshot when it expires.

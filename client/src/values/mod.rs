@@ -3,6 +3,7 @@
 pub(crate) mod constants;
 pub(crate) mod entry;
 pub(crate) mod error;
+pub(crate) mod index_query;
 pub(crate) mod lease_ref;
 pub(crate) mod options;
 pub(crate) mod results;

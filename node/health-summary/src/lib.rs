@@ -31,6 +31,7 @@ mod dead_nodes;
 mod dropped_packets;
 mod finding;
 mod format;
+mod index_state;
 mod node_problems;
 mod quorum_recovery;
 mod quotas;
@@ -53,6 +54,7 @@ use cluster_view::ClusterView;
 pub use finding::{Finding, Runbook, Severity};
 pub use format::format_bytes;
 use format::pluralize;
+pub use index_state::format_index_state;
 pub use recovery_commands::{RETIRE_NEEDS_QUORUM, is_quorum_lost, mirror_to_promote};
 pub use usage_text::{format_client, format_phases};
 

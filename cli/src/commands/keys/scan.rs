@@ -1,51 +1,62 @@
-//! `kv scan` and `kv count`, which list and count a range of keys.
+//! `kv scan` and `kv count`, which list and count a range of keys, and `kv query`, which lists the keys of an index.
 
 use std::os::unix::ffi::OsStrExt as _;
 
-use meridian_client::{ScanQuery, Versions};
+use az::SaturatingAs;
+use meridian_client::{IndexQuery, Scan, ScanQuery, Versions};
 
-use crate::app::{App, CommandSession};
-use crate::args::{RangeArgs, ScanArgs};
+use crate::app::{App, CommandSession, arg_bytes};
+use crate::args::{ListingArgs, QueryArgs, RangeArgs, ScanArgs};
 use crate::exit::{CommandResult, CommandStatus};
 use crate::{human_format, json};
 
 const PAGE_KEYS: u32 = 1000;
 
 pub(crate) async fn run(app: &mut App<'_>, args: ScanArgs) -> CommandResult {
-    if args.null && app.out.json {
-        app.out
-            .hint("warning: with --null, the output is not JSON; omit --null or --json");
-    }
-
     let session = CommandSession::from_settings(&app.settings)?;
     let read = app.read_options(args.range.level, &session)?;
-    let mut remaining = args.limit.unwrap_or(u64::MAX);
-    if remaining == 0 {
-        return Ok(CommandStatus::Success);
-    }
     let mut query = ScanQuery {
-        page_size: u32::try_from(remaining).unwrap_or(PAGE_KEYS).min(PAGE_KEYS),
-        keys_only: args.keys_only,
+        keys_only: args.listing.keys_only,
         ..args.range.query(read)
     };
     if let Some(after) = &args.after {
         // Appending a zero byte gives the smallest key that sorts after `after`.
         query.from = [after.as_bytes(), &[0]].concat().into();
     }
-    let mut scan = app
-        .client()
-        .await?
-        .scan(query)
-        .with_descending(args.descending)
-        .with_large_maps(args.large_maps);
+
+    let scan = app.client().await?.scan(query);
+    print(app, scan.with_descending(args.descending), args.listing).await
+}
+
+pub(crate) async fn query(app: &mut App<'_>, args: QueryArgs) -> CommandResult {
+    let session = CommandSession::from_settings(&app.settings)?;
+    let query = IndexQuery {
+        tag: args.tag.as_deref().map(arg_bytes),
+        equal: args.values.iter().map(|value| arg_bytes(value)).collect(),
+        from: args.from.as_deref().map(arg_bytes),
+        to: args.to.as_deref().map(arg_bytes),
+        invalid: args.invalid,
+        keys_only: args.listing.keys_only,
+        read: app.read_options(args.level, &session)?,
+        ..IndexQuery::new(args.index)
+    };
+
+    let scan = app.client().await?.query(query);
+    print(app, scan.with_descending(args.descending), args.listing).await
+}
+
+async fn print(app: &mut App<'_>, scan: Scan, args: ListingArgs) -> CommandResult {
+    if args.null && app.out.json {
+        app.out
+            .hint("warning: with --null, the output is not JSON; omit --null or --json");
+    }
+
+    let limit = args.limit.map_or(usize::MAX, SaturatingAs::saturating_as);
+    let mut scan = scan.with_limit(limit).with_large_maps(args.large_maps);
     let mut in_conflict: u64 = 0;
     while let Some(page) = scan.next_entries().await? {
         let (mut raw, mut lines) = (Vec::new(), String::new());
         for entry in page {
-            if remaining == 0 {
-                break;
-            }
-            remaining -= 1;
             in_conflict += u64::from(entry.in_conflict() && !args.keys_only);
             if args.null {
                 append_nul_separated(&entry, args.keys_only, &mut raw);
@@ -62,9 +73,6 @@ pub(crate) async fn run(app: &mut App<'_>, args: ScanArgs) -> CommandResult {
         }
         app.out.bytes(&raw)?;
         app.out.text(&lines)?;
-        if remaining == 0 {
-            break;
-        }
     }
     if in_conflict > 0 {
         let marking = if args.null {

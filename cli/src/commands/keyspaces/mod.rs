@@ -7,6 +7,8 @@
 mod alter;
 mod alter_warnings;
 mod incomplete_zones;
+mod index_format;
+pub(super) mod indexes;
 pub(super) mod mirror;
 mod options;
 pub(super) mod promote_mirror;

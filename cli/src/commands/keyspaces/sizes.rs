@@ -46,6 +46,13 @@ pub(super) async fn show(
             "options",
         ];
         app.out.line(&human_format::table(header, &rows))?;
+
+        if let [keyspace] = keyspaces
+            && let Some(size) = size_of(keyspace).filter(|size| !size.indexes.is_empty())
+        {
+            app.out
+                .line(&format!("\n{}", super::index_format::table(&size.indexes)))?;
+        }
     }
     Ok(CommandStatus::Success)
 }
@@ -132,6 +139,15 @@ fn to_json(keyspace: &wire::Keyspace, size: Option<&wire::KeyspaceSize>) -> Valu
         fields.insert("locks".to_owned(), locks.into());
         let history = json!({"length_ms": size.history_ms, "since_ms": size.history_since_ms});
         fields.insert("history".to_owned(), history);
+        if !size.indexes.is_empty() {
+            fields.insert(
+                "indexes".to_owned(),
+                size.indexes
+                    .iter()
+                    .map(super::index_format::to_json)
+                    .collect(),
+            );
+        }
         let size = json!({
             "keys": size.keys,
             "bytes": size.bytes,

@@ -153,6 +153,7 @@ impl MockNode {
             Operation::Expire(_)
             | Operation::ChangeMembers(_)
             | Operation::BoundedWrite(_)
+            | Operation::Query(_)
             | Operation::DescendingScan(_) => {
                 transactions::error_outcome("UNSUPPORTED", kv::Effect::None, 12)
             }
@@ -476,6 +477,7 @@ impl Kv for MockNode {
         batch_get: kv::BatchGetRequest => kv::BatchGetResponse;
         batch_write: kv::BatchWriteRequest => kv::BatchWriteResponse;
         scan: kv::ScanRequest => kv::ScanResponse;
+        query: kv::QueryRequest => kv::ScanResponse;
         transact: kv::TransactRequest => kv::TransactResponse;
     }
 }

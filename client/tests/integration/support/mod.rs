@@ -247,6 +247,7 @@ fn serve(operation: &kv::Operation, node: Option<&str>) -> kv::outcome::Outcome 
         Operation::Scan(scan) | Operation::DescendingScan(scan) => {
             kv::outcome::Outcome::Scan(page_after(&scan.page_token))
         }
+        Operation::Query(query) => kv::outcome::Outcome::Scan(page_after(&query.page_token)),
         Operation::Transact(_) => kv::outcome::Outcome::Transact(kv::TransactResponse {
             succeeded: true,
             served_by,
@@ -391,6 +392,7 @@ impl Kv for MockNode {
         batch_get: kv::BatchGetRequest => kv::BatchGetResponse;
         batch_write: kv::BatchWriteRequest => kv::BatchWriteResponse;
         scan: kv::ScanRequest => kv::ScanResponse;
+        query: kv::QueryRequest => kv::ScanResponse;
         transact: kv::TransactRequest => kv::TransactResponse;
         lease_renew: kv::LeaseRenewRequest => kv::LeaseResponse;
         lease_end: kv::LeaseEndRequest => kv::LeaseEndResponse;

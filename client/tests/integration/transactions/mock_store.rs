@@ -86,6 +86,7 @@ impl MockStore {
             | Operation::ChangeFields(_)
             | Operation::BoundedWrite(_)
             | Operation::DescendingScan(_)
+            | Operation::Query(_)
             | Operation::ChangeMembers(_) => {
                 Outcome::Error(error("UNSUPPORTED", kv::Effect::None, false))
             }

@@ -81,6 +81,7 @@ impl TransactionFixture {
             | kv::operation::Operation::BoundedWrite(_)
             | kv::operation::Operation::ReservingGet(_)
             | kv::operation::Operation::DescendingScan(_)
+            | kv::operation::Operation::Query(_)
             | kv::operation::Operation::Scan(_)
             | kv::operation::Operation::Validate(_) => None,
         };
@@ -96,6 +97,7 @@ fn operation_name(operation: &kv::Operation) -> &'static str {
         kv::operation::Operation::Delete(_) => "delete",
         kv::operation::Operation::Add(_) | kv::operation::Operation::BoundedWrite(_) => "add",
         kv::operation::Operation::ReservingGet(_) => "reserve",
+        kv::operation::Operation::Query(_) => "query",
         kv::operation::Operation::Expire(_) => "expire",
         kv::operation::Operation::ChangeFields(_) | kv::operation::Operation::ChangeMembers(_) => {
             "fields"

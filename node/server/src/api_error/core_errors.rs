@@ -100,6 +100,7 @@ impl ApiError {
             | Error::LeaseNotFound
             | Error::Quarantined
             | Error::DiskLost
+            | Error::IndexBuilding
             | Error::KeyspaceMoving => result,
         }
     }
@@ -126,6 +127,7 @@ pub(super) const fn grpc_code(error: &Error) -> Code {
         | Error::Stale { .. }
         | Error::ZonesShort { .. }
         | Error::KeyspaceMoving
+        | Error::IndexBuilding
         | Error::ViewLost => Code::Unavailable,
         Error::OutcomeUnknown { .. }
         | Error::LevelNotReached { .. }

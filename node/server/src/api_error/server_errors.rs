@@ -242,6 +242,13 @@ impl ApiError {
         .with("zone", name)
     }
 
+    pub(crate) fn index_not_found(keyspace: &str, name: &str) -> Self {
+        let message = format!(
+            "keyspace {keyspace} has no index {name:?}; to list its indexes: kv -k {keyspace} index list"
+        );
+        Self::new("INDEX_NOT_FOUND", Code::NotFound, message).with("index", name)
+    }
+
     /// Creates the error for a request to a node that is shutting down.
     pub(crate) fn draining() -> Self {
         Self::new(

@@ -21,6 +21,7 @@ pub(crate) fn names() -> Vec<String> {
     Setting::ALL
         .iter()
         .map(|(name, _)| (*name).to_owned())
+        .chain([format!("{}NAME", super::indexes::SETTING_PREFIX)])
         .collect()
 }
 

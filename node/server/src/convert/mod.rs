@@ -18,6 +18,7 @@ pub(crate) mod clocks;
 pub mod cluster_file;
 mod derived_values;
 pub(crate) mod feed_revisions;
+pub(crate) mod indexes;
 pub(crate) mod keyspace_policy;
 pub(crate) mod keyspace_settings;
 pub(crate) mod leader_layout;

@@ -46,6 +46,11 @@ pub(crate) async fn of_groups(
             },
             complete: status.counts.is_size_complete,
             is_leader: status.is_leader,
+            indexes: status
+                .indexes
+                .iter()
+                .map(super::indexes::replica_to_wire)
+                .collect(),
         }
     });
     join_all(sizes.collect::<Vec<_>>()).await
@@ -64,24 +69,34 @@ async fn backlog_bytes(calls: &CoreClient, status: &GroupStatus) -> u64 {
     lags.iter().map(|(_, lag)| bytes(lag)).max().unwrap_or(0)
 }
 
-/// Returns the size of `keyspace`. Each shard counts once, by its most advanced replica in the group that
-/// serves `zone`, or else in any zone.
-pub(crate) fn total(
-    catalog: &Catalog,
+/// Returns the most advanced replica of each shard of `keyspace` in the group that serves `zone`, or else in any zone.
+pub(super) fn best_replicas<'r>(
     keyspace: &Keyspace,
     zone: ZoneId,
-    replicas: &[ReplicaSize],
-) -> KeyspaceSize {
+    replicas: &'r [ReplicaSize],
+) -> BTreeMap<u32, &'r ReplicaSize> {
     let serving = u32::from(keyspace.policy.serving_zone(zone).0);
     let mut own: Vec<_> = replicas
         .iter()
         .filter(|replica| replica.keyspace == keyspace.id.0)
         .collect();
     own.sort_by_key(|replica| (replica.zone == serving, replica.applied));
-    let best: BTreeMap<u32, &ReplicaSize> = own
+    own.into_iter()
+        .map(|replica| (replica.shard, replica))
+        .collect()
+}
+
+/// Returns the size of `keyspace` without its indexes. Each shard counts once, by [`best_replicas`].
+pub(crate) fn total(
+    catalog: &Catalog,
+    keyspace: &Keyspace,
+    zone: ZoneId,
+    replicas: &[ReplicaSize],
+) -> KeyspaceSize {
+    let own = replicas
         .iter()
-        .map(|replica| (replica.shard, *replica))
-        .collect();
+        .filter(|replica| replica.keyspace == keyspace.id.0);
+    let best = best_replicas(keyspace, zone, replicas);
 
     KeyspaceSize {
         keyspace: keyspace.name.clone(),
@@ -89,12 +104,13 @@ pub(crate) fn total(
         bytes: best.values().map(|replica| replica.bytes).sum(),
         hidden_bytes: best.values().map(|replica| replica.hidden_bytes).sum(),
         tombstones: best.values().map(|replica| replica.tombstones).sum(),
-        backlog_bytes: own.iter().map(|replica| replica.backlog_bytes).sum(),
+        backlog_bytes: own.map(|replica| replica.backlog_bytes).sum(),
         max_bytes: catalog.max_bytes(keyspace),
         leaders: catalog.pinned_leaders(keyspace).print(&catalog.zones),
         busy_zones: leader_layout::busy_zones(catalog, keyspace),
         history_ms: catalog.settings(keyspace).history_ms.unwrap_or(0),
         history_since_ms: None,
+        indexes: Vec::new(),
         complete: best.len() == usize::from(keyspace.shards)
             && best.values().all(|replica| replica.complete),
     }

@@ -31,6 +31,11 @@ pub(crate) fn keyspace_to_wire(catalog: &Catalog, keyspace: &Keyspace) -> pb::Ke
             .collect()
     };
     let retained = catalog.copies.retained_of(keyspace.lineage);
+    let mut settings =
+        crate::convert::keyspace_settings::settings_to_wire(catalog, catalog.settings(keyspace));
+    settings.extend(crate::convert::indexes::to_settings(
+        catalog.indexes_of(keyspace),
+    ));
 
     pb::Keyspace {
         incomplete_zones: names(catalog.copies.incomplete_zones(keyspace.id)),
@@ -41,10 +46,7 @@ pub(crate) fn keyspace_to_wire(catalog: &Catalog, keyspace: &Keyspace) -> pb::Ke
         shards: u32::from(keyspace.shards),
         hash_tags: catalog.sharding(keyspace).has_hash_tags,
         strict_zones: catalog.has_strict_zones(keyspace),
-        settings: crate::convert::keyspace_settings::settings_to_wire(
-            catalog,
-            catalog.settings(keyspace),
-        ),
+        settings,
         token_epoch: keyspace.token_epoch(),
         recovered: catalog.is_recovered(keyspace.id),
         policy: Some(with_conflicts(

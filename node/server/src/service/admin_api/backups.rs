@@ -25,6 +25,7 @@ use super::split_backups::open_backup_view;
 use super::{AdminCtx, authorize_operator};
 use crate::access::Authorized;
 use crate::api_error::ApiError;
+use crate::convert::indexes::take_changes;
 use crate::convert::keyspace_policy::{self, keyspace_to_wire};
 use crate::convert::keyspace_settings::{restored_from_wire, settings_from_wire, settings_to_wire};
 use crate::convert::maps::require_whole;
@@ -194,6 +195,8 @@ impl AdminService {
         (authorized, timeout): AdminCtx,
     ) -> Result<pb::RestoreBeginResponse, ApiError> {
         let has_hash_tags = take_hash_tags_suffix(&mut request.name);
+        let mut indexes = take_changes(&mut request.backed_up_settings)?;
+        indexes.extend(take_changes(&mut request.settings)?);
         let catalog = self.calls.cluster.catalog();
         let requested = settings_from_wire(
             &catalog,
@@ -224,6 +227,7 @@ impl AdminService {
 
         let begin = KeyspaceChange::restore(create)
             .with_settings(settings)
+            .with_indexes(indexes)
             .with_hash_tags(has_hash_tags);
         let result = self.calls.call(control_call(begin, authorized), timeout);
         let CoreResponse::KeyspaceCreated(id) = result.await.map_err(ApiError::from_core)? else {

@@ -8,6 +8,7 @@ use meridian_core::api::request::{
 };
 use meridian_core::catalog::conflict_policy::ConflictPolicy;
 use meridian_core::catalog::feature_level::FeatureLevel;
+use meridian_core::catalog::indexes::IndexChanges;
 use meridian_core::catalog::keyspace_settings::KeyspaceSettings;
 use meridian_core::catalog::leader_layout::LeaderChange;
 use meridian_core::catalog::quotas::QuotaChange;
@@ -19,6 +20,7 @@ use meridian_proto::admin::v1 as pb;
 use super::AdminCtx;
 use super::catalog_change::{self, FailedChange, Resend};
 use crate::api_error::ApiError;
+use crate::convert::indexes;
 use crate::convert::keyspace_policy::{self, keyspace_to_wire};
 use crate::convert::keyspace_settings::settings_from_wire;
 use crate::convert::request_scope::take_hash_tags_suffix;
@@ -45,6 +47,7 @@ impl AdminService {
         ctx: AdminCtx,
     ) -> Result<pb::Keyspace, ApiError> {
         let has_hash_tags = take_hash_tags_suffix(&mut request.name);
+        let indexes = indexes::take_changes(&mut request.settings)?;
         let catalog = self.calls.cluster.catalog();
         let mut settings = settings_from_wire(
             &catalog,
@@ -63,6 +66,7 @@ impl AdminService {
         };
         let change = KeyspaceChange::create(create)
             .with_settings(settings)
+            .with_indexes(indexes)
             .with_hash_tags(has_hash_tags);
         let result = self.calls.call(control_call(change, ctx.0), ctx.1).await;
         let Response::KeyspaceCreated(id) = result.map_err(ApiError::from_core)? else {
@@ -71,13 +75,18 @@ impl AdminService {
 
         let sent = self.send_separately(&request.name, separate, ctx).await;
         sent.map_err(|error| error.with_effect(EffectStatus::Applied))?;
-        self.await_keyspace(Some(id), &request.name, separate, ctx.1)
-            .await
+        self.await_keyspace(
+            Some(id),
+            &request.name,
+            (separate, &IndexChanges::new()),
+            ctx.1,
+        )
+        .await
     }
 
     pub(super) async fn alter_keyspace(
         &self,
-        request: pb::KeyspaceAlterRequest,
+        mut request: pb::KeyspaceAlterRequest,
         ctx: AdminCtx,
     ) -> Result<pb::Keyspace, ApiError> {
         let (catalog, name) = (self.calls.cluster.catalog(), &request.name);
@@ -86,6 +95,7 @@ impl AdminService {
             name: name.clone(),
             local_zone: self.calls.cluster.local.zone,
         };
+        let indexes = indexes::take_changes(&mut request.settings)?;
         let current = catalog
             .keyspace_named(name)
             .map(|keyspace| catalog.conflict_policy(keyspace));
@@ -99,8 +109,8 @@ impl AdminService {
 
         let mut settings = requested;
         let separate = take_separate(&mut settings, catalog.level);
-        let has_action =
-            alter.request != AlterAction::Change(PolicyChange::default()) || requested.is_empty();
+        let has_action = alter.request != AlterAction::Change(PolicyChange::default())
+            || (requested.is_empty() && indexes.is_empty());
         let change = if has_action {
             KeyspaceChange::alter(alter).with_settings(settings)
         } else {
@@ -108,7 +118,8 @@ impl AdminService {
         };
 
         let mut newest = None;
-        if has_action || !settings.is_empty() {
+        if has_action || !settings.is_empty() || !indexes.is_empty() {
+            let change = change.with_indexes(indexes.clone());
             let Response::KeyspaceAltered {
                 keyspace,
                 successor,
@@ -126,7 +137,8 @@ impl AdminService {
                 error
             }
         })?;
-        self.await_keyspace(newest, name, requested, ctx.1).await
+        self.await_keyspace(newest, name, (requested, &indexes), ctx.1)
+            .await
     }
 
     async fn send_separately(
@@ -159,21 +171,30 @@ impl AdminService {
         result.map_err(FailedChange::into_error)
     }
 
-    /// Waits until this node's catalog has the keyspace `id`, and `name` has `settings`. Returns the keyspace of that
+    /// Waits until this node's catalog has the keyspace `id`, and `name` has `settings` and `indexes`. Returns the keyspace of that
     /// name, which the next request to this node is then certain to find.
     async fn await_keyspace(
         &self,
         id: Option<KeyspaceId>,
         name: &str,
-        settings: KeyspaceSettings,
+        (settings, indexes): (KeyspaceSettings, &IndexChanges),
         timeout: Duration,
     ) -> Result<pb::Keyspace, ApiError> {
         let is_applied = |catalog: &Catalog| {
-            let actual = catalog
-                .keyspace_named(name)
-                .map(|named| catalog.settings(named));
+            let Some(named) = catalog.keyspace_named(name) else {
+                return false;
+            };
+            let definition = |index: &str| {
+                catalog
+                    .indexes_of(named)
+                    .get(index)
+                    .map(|index| &index.definition)
+            };
             id.is_none_or(|id| catalog.keyspaces.contains_key(&id))
-                && actual.is_some_and(|actual| actual.changed_by(settings) == actual)
+                && catalog.settings(named).changed_by(settings) == catalog.settings(named)
+                && indexes
+                    .iter()
+                    .all(|(index, changed)| definition(index) == changed.as_ref())
         };
         let catalog = self.await_catalog(timeout, is_applied).await?;
 

@@ -345,7 +345,9 @@ impl Admin for AdminService {
         request: Request<pb::KeyspaceAlterRequest>,
     ) -> Result<Response<pb::KeyspaceAlterResponse>, Status> {
         // The admin of a keyspace must not lift the limits that an operator has set.
-        let ctx = if request.get_ref().settings.is_empty() {
+        let mut settings = request.get_ref().settings.keys();
+        let ctx = if settings.all(|name| name.starts_with(crate::convert::indexes::SETTING_PREFIX))
+        {
             self.authorize_keyspace(&request, Permission::Admin, &request.get_ref().name)?
         } else {
             authorize_operator(&request)?

@@ -20,7 +20,7 @@ use crate::access::Principal;
 use crate::api_error::ApiError;
 use crate::limits::{SLOW_REQUESTS_MAX, TOP_ROWS_MAX, USAGE_REPORT_TIMEOUT};
 use crate::links::PeerRpcClient;
-use crate::reports::sizes;
+use crate::reports::{indexes, sizes};
 use crate::service::AdminService;
 use crate::service::keyspace_lookup::find_keyspace;
 use crate::service::watch::history_starts;
@@ -114,6 +114,7 @@ impl Usage for AdminService {
         let (catalog, zone) = (self.calls.cluster.catalog(), self.calls.cluster.local.zone);
         let keyspaces = catalog.open_keyspaces().map(|keyspace| pb::KeyspaceSize {
             history_since_ms: starts.get(&keyspace.id).copied(),
+            indexes: indexes::describe(&catalog, keyspace, zone, &replicas),
             ..sizes::total(&catalog, keyspace, zone, &replicas)
         });
         Ok(Response::new(pb::SizesResponse {

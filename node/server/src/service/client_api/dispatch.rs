@@ -89,7 +89,10 @@ impl ShardOp {
             }
             Self::Validate(part) => scope.prepare_validation(part),
             Self::Client(
-                Operation::Scan(_) | Operation::DescendingScan(_) | Operation::Validate(_),
+                Operation::Scan(_)
+                | Operation::DescendingScan(_)
+                | Operation::Query(_)
+                | Operation::Validate(_),
             ) => Err(ApiError::missing("operation on one shard")),
             Self::Unknown => Err(ApiError::missing("write")),
         }
@@ -111,7 +114,9 @@ impl ShardOp {
             Operation::ChangeFields(_) | Operation::ChangeMembers(_) => RequestKind::Fields,
             Operation::Transact(_) => RequestKind::Transact,
             Operation::Validate(_) => RequestKind::Validate,
-            Operation::Scan(_) | Operation::DescendingScan(_) => RequestKind::Scan,
+            Operation::Scan(_) | Operation::DescendingScan(_) | Operation::Query(_) => {
+                RequestKind::Scan
+            }
         }
     }
 

@@ -15,7 +15,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::dispatch::{ReplyDestination, ResponseMode, ShardOp, WireResponse};
 use super::operate_stream::OperateStream;
-use super::scan::PageOptions;
+use super::scan::{PageOptions, PageRequest};
 use super::write_order::split_into_rounds;
 use crate::access::Principal;
 use crate::api_error::ApiError;
@@ -35,6 +35,28 @@ fn is_forwarded<T>(request: &Request<T>) -> bool {
 }
 
 impl KvService {
+    /// Serves a call for one page. `split` returns the keyspace and the page of its message.
+    async fn unary_page<T>(
+        &self,
+        request: Request<T>,
+        split: fn(T) -> (String, PageRequest),
+    ) -> Result<Response<kv::ScanResponse>, Status> {
+        let timeout = deadline::from_header(request.metadata(), DEADLINE_DEFAULT);
+        let limit = size_limit::from_header(request.metadata());
+        let permissions = permissions_of(&request);
+        let (keyspace, request) = split(request.into_inner());
+        self.admit().map_err(|error| error.to_status())?;
+
+        let options = PageOptions {
+            dir_len: None,
+            mode: ResponseMode::Unary,
+            forward: false,
+            size_limit: limit,
+        };
+        let page = self.scan_page(&keyspace, &permissions, request, timeout, options);
+        size_limit::check_response(page.await, limit, size_limit::no_effect)
+    }
+
     /// Executes the operations of one call, and returns one result for each, in request order.
     pub async fn execute_batch(
         &self,
@@ -386,26 +408,23 @@ impl Kv for KvService {
         &self,
         request: Request<kv::ScanRequest>,
     ) -> Result<Response<kv::ScanResponse>, Status> {
-        let timeout = deadline::from_header(request.metadata(), DEADLINE_DEFAULT);
-        let limit = size_limit::from_header(request.metadata());
-        let permissions = permissions_of(&request);
-        let kv::ScanRequest { keyspace, scan } = request.into_inner();
-        self.admit().map_err(|error| error.to_status())?;
-        let options = PageOptions {
-            order: ScanOrder::Ascending,
-            dir_len: None,
-            mode: ResponseMode::Unary,
-            forward: false,
-            size_limit: limit,
-        };
-        let page = self.scan_page(
-            &keyspace,
-            &permissions,
-            scan.unwrap_or_default(),
-            timeout,
-            options,
-        );
-        size_limit::check_response(page.await, limit, size_limit::no_effect)
+        self.unary_page(request, |kv::ScanRequest { keyspace, scan }| {
+            (
+                keyspace,
+                PageRequest::Scan(scan.unwrap_or_default(), ScanOrder::Ascending),
+            )
+        })
+        .await
+    }
+
+    async fn query(
+        &self,
+        request: Request<kv::QueryRequest>,
+    ) -> Result<Response<kv::ScanResponse>, Status> {
+        self.unary_page(request, |kv::QueryRequest { keyspace, query }| {
+            (keyspace, PageRequest::Query(query.unwrap_or_default()))
+        })
+        .await
     }
 
     async fn transact(

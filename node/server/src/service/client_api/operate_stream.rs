@@ -25,7 +25,7 @@ use tokio::sync::{Notify, watch};
 use tonic::{Request, Status, Streaming};
 
 use super::dispatch::{ReplyDestination, ResponseMode, ShardOp, WireResponse};
-use super::scan::PageOptions;
+use super::scan::{PageOptions, PageRequest};
 use super::transact::validation_call;
 use crate::access::{Permissions, Principal, RemoteInfo};
 use crate::api_error::ApiError;
@@ -278,11 +278,25 @@ impl KvService {
         };
         let op = match operation.operation {
             Some(Operation::Scan(scan)) => {
-                self.spawn_scan(scope, scan, ScanOrder::Ascending, &slot, state);
+                self.spawn_scan(
+                    scope,
+                    PageRequest::Scan(scan, ScanOrder::Ascending),
+                    &slot,
+                    state,
+                );
                 return Ok(None);
             }
             Some(Operation::DescendingScan(scan)) => {
-                self.spawn_scan(scope, scan, ScanOrder::Descending, &slot, state);
+                self.spawn_scan(
+                    scope,
+                    PageRequest::Scan(scan, ScanOrder::Descending),
+                    &slot,
+                    state,
+                );
+                return Ok(None);
+            }
+            Some(Operation::Query(query)) => {
+                self.spawn_scan(scope, PageRequest::Query(query), &slot, state);
                 return Ok(None);
             }
 
@@ -308,15 +322,13 @@ impl KvService {
     fn spawn_scan(
         &self,
         scope: &RequestScope<'_>,
-        scan: kv::Scan,
-        order: ScanOrder,
+        request: PageRequest,
         slot: &ReplyDestination<'_>,
         state: &Arc<OperateState>,
     ) {
         let (service, state, name) = (self.clone(), Arc::clone(state), scope.keyspace.name.clone());
         let (id, timeout) = (slot.id, slot.timeout);
         let options = PageOptions {
-            order,
             dir_len: None,
             mode: ResponseMode::Stream,
             forward: slot.forward,
@@ -324,7 +336,7 @@ impl KvService {
         };
         let permissions = state.permissions();
         RequestSource::spawn(async move {
-            let page = service.scan_page(&name, &permissions, scan, timeout, options);
+            let page = service.scan_page(&name, &permissions, request, timeout, options);
             let outcome = match page.await {
                 Ok(page) => kv::Outcome {
                     id,

@@ -6,6 +6,7 @@
 
 use az::SaturatingAs;
 use bytes::Bytes;
+use meridian_core::api::index_query::IndexSelection;
 use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_core::reads::merge_scan_pages::ScanOrder;
 use meridian_proto::kv::v1 as kv;
@@ -62,6 +63,19 @@ impl ScanFingerprint {
     pub(in crate::service) fn in_order(mut self, order: ScanOrder) -> Self {
         if order == ScanOrder::Descending {
             self.0.update(b"descending");
+        }
+        self
+    }
+
+    /// Makes the tokens valid only for the query that has `selection`. Its tag is part of the scan's prefix.
+    pub(in crate::service) fn of_selection(mut self, selection: Option<&IndexSelection>) -> Self {
+        if let Some(IndexSelection { index, terms, .. }) = selection {
+            self.0.update(b"index");
+            self.0.update(&index.id.0.to_be_bytes());
+            self.0
+                .update(&terms.0.len().saturating_as::<u64>().to_be_bytes());
+            self.0.update(&terms.0);
+            self.0.update(&terms.1);
         }
         self
     }

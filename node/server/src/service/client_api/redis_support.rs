@@ -15,7 +15,7 @@ use meridian_proto::kv::v1 as kv;
 use meridian_proto::kv::v1::operation::Operation;
 
 use super::dispatch::ResponseMode;
-use super::scan::PageOptions;
+use super::scan::{PageOptions, PageRequest};
 use super::transact::validation_call;
 use crate::access::{Authorized, Permissions, ProtectedResource};
 use crate::api_error::ApiError;
@@ -220,6 +220,33 @@ impl KvService {
         keyspace: &str,
         scan: kv::Scan,
         dir_len: Option<usize>,
+        context: CallContext<'_>,
+    ) -> Result<kv::ScanResponse, ApiError> {
+        self.read_page(
+            keyspace,
+            PageRequest::Scan(scan, ScanOrder::Ascending),
+            dir_len,
+            context,
+        )
+        .await
+    }
+
+    /// Returns one page of a query of a secondary index.
+    pub async fn query_keys(
+        &self,
+        keyspace: &str,
+        query: kv::Query,
+        context: CallContext<'_>,
+    ) -> Result<kv::ScanResponse, ApiError> {
+        self.read_page(keyspace, PageRequest::Query(query), None, context)
+            .await
+    }
+
+    async fn read_page(
+        &self,
+        keyspace: &str,
+        request: PageRequest,
+        dir_len: Option<usize>,
         CallContext {
             permissions,
             timeout,
@@ -227,13 +254,12 @@ impl KvService {
     ) -> Result<kv::ScanResponse, ApiError> {
         self.admit()?;
         let options = PageOptions {
-            order: ScanOrder::Ascending,
             dir_len,
             mode: ResponseMode::Unary,
             forward: false,
             size_limit: RESPONSE_BYTES_DEFAULT,
         };
-        let page = self.scan_page(keyspace, permissions, scan, timeout, options);
+        let page = self.scan_page(keyspace, permissions, request, timeout, options);
         page.await
     }
 

@@ -1,21 +1,29 @@
 //! Range scans. Each shard is read for one page from the same start key, the pages are merged, and
-//! a page token records where to continue.
+//! a page token records where to continue. A query of a secondary index is a scan of positions instead of keys.
 //!
 //! A page token is opaque and authenticated. It contains a key, and is valid only for the range and
 //! options of the scan that issued it, so that a client cannot skip a page by using the wrong
 //! token.
 
+mod page_request;
 mod pages;
 mod shares;
 
+use std::ops::Range;
+
 use bytes::{Buf as _, Bytes};
 use meridian_causal::{Incarnation, SiblingDedup, VersionVector};
+use meridian_core::api::index_query::{IndexQuery, IndexSelection};
 use meridian_core::api::mirror::MirrorReadInfo;
 use meridian_core::api::request::{Query, Read, ReadLevel, ScanFilter};
 use meridian_core::api::transaction::ViewHandle;
+use meridian_core::catalog::Sharding;
+use meridian_core::catalog::conflict_policy::ConflictPolicy;
 use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_core::catalog::users::Permission;
+use meridian_core::config::IndexBugs;
 use meridian_core::ids::ShardId;
+use meridian_core::indexes::position::Position;
 use meridian_core::limits::{RANGE_KEYS_MAX, SCAN_KEYS_MAX};
 use meridian_core::reads::merge_scan_pages::ScanOrder;
 use meridian_proto::kv::v1 as kv;
@@ -32,11 +40,12 @@ use crate::core_client::CoreCall;
 use crate::limits::SCAN_LIMIT_DEFAULT;
 use crate::usage::RequestKind;
 
+pub(in crate::service) use page_request::PageRequest;
+
 /// Options of a scan that depend on the caller rather than on the scan request.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::service) struct PageOptions {
     pub(in crate::service) mode: ResponseMode,
-    pub(in crate::service) order: ScanOrder,
     /// Whether the scan may be forwarded to the home zone if this zone has only a mirror of the
     /// keyspace.
     pub(in crate::service) forward: bool,
@@ -58,6 +67,8 @@ struct ScanPlan {
     from: Bytes,
     to: Option<Bytes>,
     limit: usize,
+    /// In a query, the entries to read. `from` and `to` are then positions of the index.
+    selection: Option<IndexSelection>,
     source: ScanSource,
     filter: ScanFilter,
     keys_only: bool,
@@ -133,9 +144,16 @@ struct MergedPage {
 }
 
 impl ScanPlan {
-    fn new(scope: &RequestScope<'_>, scan: &kv::Scan, order: ScanOrder) -> Result<Self, ApiError> {
+    fn new(
+        scope: &RequestScope<'_>,
+        scan: &kv::Scan,
+        order: ScanOrder,
+        selection: Option<IndexSelection>,
+    ) -> Result<Self, ApiError> {
         let filter = filter_of(scan, order, scope.catalog.level)?;
-        let fingerprint = ScanFingerprint::new(scope, scan).in_order(order);
+        let fingerprint = ScanFingerprint::new(scope, scan)
+            .in_order(order)
+            .of_selection(selection.as_ref());
         let start = scan.from.clone().max(scan.prefix.clone());
         let to = range_end(&scan.prefix, &scan.to);
         let range = ProtectedResource::Range(scope.keyspace, (&start, to.as_deref()));
@@ -147,12 +165,18 @@ impl ScanPlan {
         } else {
             scan.limit
         };
+        let (from, to) = if selection.is_some() {
+            (Bytes::new(), None)
+        } else {
+            (start, to)
+        };
         let mut plan = Self {
             generation: None,
             position,
             order,
-            from: start,
+            from,
             to,
+            selection,
             limit: usize::try_from(requested)
                 .unwrap_or(SCAN_KEYS_MAX)
                 .min(SCAN_KEYS_MAX),
@@ -199,7 +223,7 @@ impl ScanPlan {
                 request: Read {
                     keyspace,
                     level,
-                    query: self.query(shard, limit),
+                    query: self.query(shard, limit, scope.conflict_policy()),
                     session: scope.session_for_read(&self.session, requested, level, shard)?,
                 }
                 .into(),
@@ -209,8 +233,39 @@ impl ScanPlan {
         shards.iter().copied().map(call).collect()
     }
 
-    fn query(&self, shard: ShardId, limit: usize) -> Query {
+    /// Returns the shards that can have the scan's keys.
+    fn shards(&self, sharding: Sharding) -> Range<u16> {
+        match self.selection.as_ref().map(IndexSelection::key_range) {
+            Some((from, to)) => sharding.shards_of_range(&from, to.as_deref()),
+            None => sharding.shards_of_range(&self.from, self.to.as_deref()),
+        }
+    }
+
+    /// Returns the key that a page lists at `position`.
+    fn key_at(&self, position: &Bytes) -> Result<Bytes, ApiError> {
+        let Some(selection) = &self.selection else {
+            return Ok(position.clone());
+        };
+        let parts = Position::parse(&selection.index.definition, position);
+        Ok(position.slice_ref(parts.map_err(ApiError::from_core)?.key))
+    }
+
+    fn query(&self, shard: ShardId, limit: usize, conflicts: ConflictPolicy) -> Query {
         let (from, to) = (self.from.clone(), self.to.clone());
+        if let Some(selection) = self.selection.clone() {
+            return Query::Index(Box::new(IndexQuery {
+                shard,
+                selection,
+                from,
+                to,
+                limit,
+                is_descending: self.order == ScanOrder::Descending,
+                keys_only: self.keys_only,
+                conflicts,
+                bugs: IndexBugs::default(),
+            }));
+        }
+
         match self.source {
             ScanSource::Stamped => Query::Range {
                 shard,
@@ -396,6 +451,7 @@ mod tests {
             &scope.with_permissions(Permissions::all()),
             scan,
             ScanOrder::Ascending,
+            None,
         )?;
         plan.start_at_position();
         Ok(plan)
@@ -490,7 +546,10 @@ mod tests {
             plan(&catalog, &scan)
         };
         let good = stamped(|_| {}).unwrap();
-        assert!(matches!(good.query(ShardId(1), 1), Query::Range { .. }));
+        assert!(matches!(
+            good.query(ShardId(1), 1, ConflictPolicy::Siblings),
+            Query::Range { .. }
+        ));
         for bad in [
             stamped(|scan| scan.keys_only = true),
             stamped(|scan| scan.conflicts_only = true),

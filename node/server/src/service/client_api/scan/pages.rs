@@ -11,13 +11,13 @@ use meridian_core::api::request::{ReadLevel, ReadResult, Response, ScanFilter};
 use meridian_core::catalog::conflict_policy::ConflictPolicy;
 use meridian_core::error::EffectStatus;
 use meridian_core::ids::ShardId;
-use meridian_core::limits::KEY_SIZE_BYTES_MAX;
+use meridian_core::limits::{INDEX_FIELDS_MAX, INDEX_VALUE_BYTES_MAX, KEY_SIZE_BYTES_MAX};
 use meridian_core::reads::merge_scan_pages::{ShardPage, merge_in_order};
 use meridian_core::reads::skip_listed_directories;
 use meridian_proto::kv::v1 as kv;
 use prost::Message as _;
 
-use super::{MergedPage, PageOptions, ScanPlan, ScanSource, shares};
+use super::{MergedPage, PageOptions, PageRequest, ScanPlan, ScanSource, shares};
 use crate::access::Permissions;
 use crate::api_error::ApiError;
 use crate::convert::maps::require_whole;
@@ -101,7 +101,7 @@ impl KvService {
         else {
             return Ok(None);
         };
-        if plan.filter.lists_conflicts() {
+        if plan.filter.lists_conflicts() || plan.selection.is_some() {
             return Ok(None);
         }
 
@@ -114,19 +114,19 @@ impl KvService {
         }
     }
 
-    /// Returns one page of a scan.
+    /// Returns one page of a scan or a query.
     pub(in crate::service::client_api) async fn scan_page(
         &self,
         keyspace: &str,
         permissions: &Permissions,
-        scan: kv::Scan,
+        request: PageRequest,
         timeout: Duration,
         options: PageOptions,
     ) -> Result<kv::ScanResponse, ApiError> {
         let PageOptions { mode, forward, .. } = options;
         let catalog = self.calls.cluster.catalog();
         let scope = find_scope(&self.calls, &catalog, keyspace)?.with_permissions(permissions);
-        let mut plan = ScanPlan::new(&scope, &scan, options.order)?;
+        let mut plan = request.into_plan(&scope)?;
         if let Some(dir_len) = options.dir_len {
             plan.filter = ScanFilter::Directories {
                 prefix_len: dir_len,
@@ -159,7 +159,7 @@ impl KvService {
             served_by: (mode == ResponseMode::Unary).then(|| self.calls.cluster.local.served_by()),
             staleness_ms: mirror.map_or(merged.age_ms.unwrap_or(0), |stamp| stamp.age_ms),
             staleness_unknown: mirror.is_none() && merged.age_ms.is_none(),
-            session: scope.session_after_scan(&scan.session, &merged.seen),
+            session: scope.session_after_scan(&plan.session, &merged.seen),
             stamp_ms: if mode == ResponseMode::Unary {
                 scope.times.stamp_ms
             } else {
@@ -184,8 +184,7 @@ impl KvService {
             ApiError::from_core(meridian_core::Error::Overloaded { what })
         })?;
 
-        let sharding = scope.catalog.sharding(scope.keyspace);
-        let shards = sharding.shards_of_range(&plan.from, plan.to.as_deref());
+        let shards = plan.shards(scope.catalog.sharding(scope.keyspace));
         // A stamp covers what was read, and the same directories appear in every shard.
         let needs_full_pages =
             matches!(plan.source, ScanSource::Stamped) || options.dir_len.is_some();
@@ -229,17 +228,21 @@ impl KvService {
             age_ms,
         } = found;
         let stamps: usize = range_stamps.iter().map(prost::Message::encoded_len).sum();
-        let budget = PageBudget::new(options.size_limit, PAGE_OVERHEAD_BYTES + stamps);
+        let budget = PageBudget::new(
+            options.size_limit,
+            PAGE_OVERHEAD_BYTES
+                + stamps
+                + plan
+                    .selection
+                    .as_ref()
+                    .map_or(0, |_| POSITION_OVERHEAD_BYTES),
+        );
         let (mut keys, mut next) =
             merge_in_order(pages.into_values().collect(), plan.limit, plan.order);
         if matches!(plan.filter, ScanFilter::Directories { .. }) {
             skip_listed_directories(&mut keys, &mut next);
         }
-        if !plan.lists_large_maps {
-            keys.iter()
-                .try_for_each(|(key, set)| require_whole(key, set.map(), EffectStatus::None))?;
-        }
-        let (entries, next) = encode_entries(scope, plan, keys, next, budget);
+        let (entries, next) = encode_entries(scope, plan, keys, next, budget)?;
         Ok(MergedPage {
             entries,
             next,
@@ -258,10 +261,15 @@ fn encode_entries(
     keys: Vec<(Bytes, SiblingSet)>,
     mut next: Option<Bytes>,
     mut budget: PageBudget,
-) -> (Vec<kv::Entry>, Option<Bytes>) {
+) -> Result<(Vec<kv::Entry>, Option<Bytes>), ApiError> {
     let mut entries = Vec::with_capacity(keys.len());
     let (policy, dedup) = (scope.conflict_policy(), plan.sibling_dedup());
-    for (key, set) in keys {
+    for (position, set) in keys {
+        let key = plan.key_at(&position)?;
+        if !plan.lists_large_maps {
+            require_whole(&key, set.map(), EffectStatus::None)?;
+        }
+
         let visible = match (policy, plan.filter) {
             (ConflictPolicy::Siblings, _) | (_, ScanFilter::FieldConflicts) => Cow::Borrowed(&set),
             // Skip keys without a live LWW loser; a delete that lost is not a conflict. A keys-only
@@ -288,14 +296,18 @@ fn encode_entries(
         };
         if !budget.try_add(entry.encoded_len()) {
             // The page is full, so the next page starts at the first key that did not fit.
-            next = Some(plan.order.bound_at(&entry.key));
+            next = Some(plan.order.bound_at(&position));
             break;
         }
         entries.push(entry);
     }
-    (entries, next)
+    Ok((entries, next))
 }
 
 /// Space that a response needs in addition to its entries: a page token that contains a key, a
 /// session token, and the identity of the serving node.
 const PAGE_OVERHEAD_BYTES: usize = SESSION_SIZE_BYTES_MAX + 2 * KEY_SIZE_BYTES_MAX + ENVELOPE_BYTES;
+
+/// The size of the escaped tag and term in the page token of a query.
+const POSITION_OVERHEAD_BYTES: usize =
+    2 * (KEY_SIZE_BYTES_MAX + INDEX_FIELDS_MAX * (INDEX_VALUE_BYTES_MAX + 1));
