@@ -39,6 +39,7 @@ from .errors import (
     ViewLost,
 )
 from .feeds import Follow, Scan, StateWatch, Watch
+from .indexes import IndexInfo
 from .keyspaces import KeyspaceInfo
 from .levels import Level, ReadLevel, WriteLevel, bounded, zones
 from .locks import Lock
@@ -64,6 +65,7 @@ __all__ = [
     "Entry",
     "Exhausted",
     "Follow",
+    "IndexInfo",
     "InternalError",
     "InvalidArgument",
     "Key",

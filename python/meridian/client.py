@@ -7,12 +7,13 @@ import time
 from types import TracebackType
 from typing import TYPE_CHECKING, Callable, Dict, Iterable, Iterator, List, Mapping, Optional, Sequence, Tuple, Type, TypeVar
 
-from . import _native, arguments, options
+from . import _native, arguments, indexes, options
 from .arguments import AnyKey, Data, File, Time
 from .cache import Cache
 from .collections import Operation
 from .errors import TransactionConflict, check_all_written
 from .feeds import Follow, Scan, StateWatch, Watch
+from .indexes import FieldValue, IndexInfo, QueryOptions
 from .keyspaces import KeyspaceInfo, KeyspaceOptions, keyspace_settings
 from .levels import ReadLevel, WriteLevel, read_level, write_level
 from .locks import Held, Lock
@@ -306,6 +307,29 @@ class Keyspace:
         limit = options.scan_limit(limit)
         scanning = options.Scanning(keys, keys_only, conflicts_only, read_level(level), limit, bool(descending))
         return Scan(_native.Feed.entries(self._native, scanning))
+
+    def query(self, index: str, *values: FieldValue, **given: Unpack[QueryOptions]) -> Scan:
+        """Returns the entries whose leading indexed fields have `values`, in the order of the index.
+
+        `start` (inclusive) and `end` (exclusive) bound the next field, and `tag` selects one hash tag. With `invalid`, returns
+        the entries that cannot be indexed. The other options are those of `scan`.
+        """
+        return Scan(_native.query_index(self._native, indexes.query(index, values, given)))
+
+    def create_index(self, name: str, *fields: str, prefix: str = "") -> None:
+        """Indexes the keys with `prefix` by fields such as `"total:number"`, and waits until the index is built.
+
+        In `prefix`, `{*}` stands for any hash tag. The call also succeeds if the index exists with the same definition.
+        """
+        _native.create_index(self._native, indexes.index_name(name), prefix, list(fields)).wait()
+
+    def list_indexes(self) -> List[IndexInfo]:
+        """Returns the indexes of the keyspace, in the order of their names."""
+        return [IndexInfo(*listed) for listed in _native.list_indexes(self._native).wait()]
+
+    def drop_index(self, name: str) -> None:
+        """Drops an index, if it exists."""
+        _native.drop_index(self._native, indexes.index_name(name)).wait()
 
     def parts(
         self,

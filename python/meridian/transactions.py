@@ -5,15 +5,19 @@ from __future__ import annotations
 import random
 import time
 from types import TracebackType
-from typing import Dict, List, Optional, Type, TypeVar
+from typing import TYPE_CHECKING, Dict, List, Optional, Type, TypeVar
 
-from . import _native, arguments, options
+from . import _native, arguments, indexes, options
 from .arguments import Data, Time
 from .buffered_writes import BufferedWrites
 from .collections.operation import Operation
 from .errors import TransactionConflict
 from .feeds import Scan
+from .indexes import FieldValue, QueryOptions
 from .results import Entry, entry_of
+
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
 
 _TIMEOUT_S = 10
 _ATTEMPTS_MAX = 16
@@ -154,6 +158,10 @@ class View:
         """The entries of then whose keys begin so, in order."""
         keys, limit = options.key_range(prefix, start, end), options.scan_limit(limit)
         return Scan(self._open.scan(options.Scanning(keys, limit=limit, descending=bool(descending))))
+
+    def query(self, index: str, *values: FieldValue, **given: Unpack[QueryOptions]) -> Scan:
+        """Like `Keyspace.query`, at the time of the view. `level` is ignored."""
+        return Scan(self._open.query(indexes.query(index, values, given)))
 
     def __enter__(self) -> View:
         self._view = _native.open_view(self._keyspace).wait()

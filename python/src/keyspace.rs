@@ -98,7 +98,7 @@ impl Keyspace {
 #[pymethods]
 impl Keyspace {
     #[getter]
-    fn name(&self) -> &str {
+    pub(crate) fn name(&self) -> &str {
         &self.name
     }
 

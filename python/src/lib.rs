@@ -28,6 +28,7 @@ mod cache;
 mod collections;
 mod connection;
 mod errors;
+mod indexes;
 mod keyspace;
 mod keyspace_admin;
 mod lease;
@@ -52,6 +53,8 @@ mod _native {
 
     #[pymodule_export]
     use super::cache::Cache;
+    #[pymodule_export]
+    use super::indexes::{create_index, drop_index, list_indexes, query_index};
     #[pymodule_export]
     use super::keyspace::{Keyspace, connect, unconnected};
     #[pymodule_export]

@@ -182,6 +182,19 @@ impl From<KeyRangeParams> for KeyRange {
     }
 }
 
+/// Applies the options that scans and queries share.
+pub(crate) fn with_extent(
+    scan: meridian_client::Scan,
+    limit: Option<usize>,
+    descending: bool,
+) -> meridian_client::Scan {
+    let scan = scan.with_descending(descending).with_large_maps(true);
+    match limit {
+        Some(limit) => scan.with_limit(limit),
+        None => scan,
+    }
+}
+
 impl ScanParams {
     /// Returns the scan that `start` creates from the query.
     pub(crate) fn scan(
@@ -189,13 +202,7 @@ impl ScanParams {
         start: impl FnOnce(ScanQuery) -> meridian_client::Scan,
     ) -> PyResult<meridian_client::Scan> {
         let (limit, descending) = (self.limit, self.descending);
-        let scan = start(self.query()?)
-            .with_descending(descending)
-            .with_large_maps(true);
-        Ok(match limit {
-            Some(limit) => scan.with_limit(limit),
-            None => scan,
-        })
+        Ok(with_extent(start(self.query()?), limit, descending))
     }
 
     fn query(self) -> PyResult<ScanQuery> {

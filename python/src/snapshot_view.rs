@@ -6,6 +6,7 @@ use pyo3::exceptions::PyRuntimeError;
 use pyo3::prelude::*;
 use tokio::runtime::Handle;
 
+use crate::indexes::QueryParams;
 use crate::keyspace::Keyspace;
 use crate::options::ScanParams;
 use crate::pending_call::{Pending, locked};
@@ -55,6 +56,11 @@ impl View {
     fn scan(&self, scanning: ScanParams) -> PyResult<Feed> {
         let view = self.shared_view()?;
         scanning.scan(|query| view.scan(query)).map(Feed::from_scan)
+    }
+
+    fn query(&self, query: QueryParams) -> PyResult<Feed> {
+        let view = self.shared_view()?;
+        query.into_feed(|query| view.query(query))
     }
 
     /// Releases the snapshot in the background. Without this, the nodes would keep it until it

@@ -6,10 +6,11 @@ import asyncio
 from types import TracebackType
 from typing import TYPE_CHECKING, AsyncIterator, Awaitable, Callable, Dict, Generator, Iterable, List, Mapping, Optional, Sequence, Tuple, Type, TypeVar
 
-from .. import _native, arguments, options
+from .. import _native, arguments, indexes, options
 from ..arguments import AnyKey, Data, File, Time
 from ..collections import Operation
 from ..errors import TransactionConflict, check_all_written
+from ..indexes import FieldValue, IndexInfo, QueryOptions
 from ..keyspaces import KeyspaceInfo, KeyspaceOptions, keyspace_settings
 from ..levels import ReadLevel, WriteLevel, read_level, write_level
 from ..locks import Held
@@ -287,6 +288,29 @@ class Keyspace:
         limit = options.scan_limit(limit)
         scanning = options.Scanning(keys, keys_only, conflicts_only, read_level(level), limit, bool(descending))
         return Scan(_native.Feed.entries(self._native, scanning))
+
+    def query(self, index: str, *values: FieldValue, **given: Unpack[QueryOptions]) -> Scan:
+        """Returns the entries whose leading indexed fields have `values`, in the order of the index.
+
+        `start` (inclusive) and `end` (exclusive) bound the next field, and `tag` selects one hash tag. With `invalid`, returns
+        the entries that cannot be indexed. The other options are those of `scan`.
+        """
+        return Scan(_native.query_index(self._native, indexes.query(index, values, given)))
+
+    async def create_index(self, name: str, *fields: str, prefix: str = "") -> None:
+        """Indexes the keys with `prefix` by fields such as `"total:number"`, and waits until the index is built.
+
+        In `prefix`, `{*}` stands for any hash tag. The call also succeeds if the index exists with the same definition.
+        """
+        await answered(_native.create_index(self._native, indexes.index_name(name), prefix, list(fields)))
+
+    async def list_indexes(self) -> List[IndexInfo]:
+        """Returns the indexes of the keyspace, in the order of their names."""
+        return [IndexInfo(*listed) for listed in await answered(_native.list_indexes(self._native))]
+
+    async def drop_index(self, name: str) -> None:
+        """Drops an index, if it exists."""
+        await answered(_native.drop_index(self._native, indexes.index_name(name)))
 
     async def parts(
         self,
