@@ -138,6 +138,16 @@ impl KeyspaceClient<'_> {
         .await
     }
 
+    /// Reads one page of a secondary index.
+    pub(crate) async fn query_page(&self, query: &kv::Query) -> Result<kv::ScanResponse, Reply> {
+        self.read_with_retries(|timeout| {
+            let context = CallContext::new(&self.permissions, timeout);
+            self.service
+                .query_keys(self.keyspace, query.clone(), context)
+        })
+        .await
+    }
+
     /// Returns one page of a `SCAN`. Examines at least `keys_min` keys, even if `COUNT` is lower.
     pub(crate) async fn scan(
         &self,

@@ -11,6 +11,7 @@ mod counters;
 mod expiry;
 mod floats;
 mod hashes;
+pub(crate) mod index_query;
 mod keys;
 mod set;
 mod siblings;
@@ -121,6 +122,7 @@ pub(super) enum StandaloneCommand {
     Flushdb,
     Hello,
     Keys,
+    Query,
     Quit,
     Reset,
     Scan,
@@ -274,6 +276,11 @@ pub(super) static ALL: &[CommandSpec] = &[
     sibling("kv.del", -2, SiblingCommand::Delete),
     sibling("kv.get", -2, SiblingCommand::Get),
     sibling("kv.put", -3, SiblingCommand::Put),
+    other(
+        "kv.query",
+        -2,
+        CommandHandler::Standalone(StandaloneCommand::Query),
+    ),
     members("lindex", 3),
     data("linsert", 5, KeySpec::First, list_search::linsert),
     members("llen", 2),

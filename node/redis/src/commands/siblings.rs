@@ -133,7 +133,7 @@ fn parse_context(text: &Bytes) -> Result<Bytes, Reply> {
     })
 }
 
-fn parse_read_level(text: &Bytes) -> Result<kv::ReadLevel, Reply> {
+pub(super) fn parse_read_level(text: &Bytes) -> Result<kv::ReadLevel, Reply> {
     use kv::read_level::Kind;
 
     let text = String::from_utf8_lossy(text).to_ascii_lowercase();
@@ -186,19 +186,25 @@ fn zone_count(level: &str) -> Option<u32> {
 
 /// Returns the reply to a [`SiblingCommand`]. A failed condition is a null, as for `SET NX`.
 pub(crate) fn siblings_reply(result: Result<WireResponse, Box<kv::Error>>) -> Reply {
-    let context = |context: Bytes| Reply::Bulk(BASE64.encode(context).into());
     match result {
-        Ok(WireResponse::Get(get)) => Reply::List(vec![
-            context(get.context),
-            Reply::List(get.siblings.into_iter().map(describe_sibling).collect()),
-        ]),
-        Ok(WireResponse::Write(write)) => context(write.context),
+        Ok(WireResponse::Get(get)) => Reply::List(describe_key(get.context, get.siblings).into()),
+        Ok(WireResponse::Write(write)) => describe_context(write.context),
         Ok(WireResponse::Transact(_) | WireResponse::Validate(_)) => {
             Reply::error("UNKNOWN the store returned the response of another operation")
         }
         Err(error) if error.reason == "VERSION_MISMATCH" => Reply::Null,
         Err(error) => errors::from_service(&error),
     }
+}
+
+fn describe_context(context: Bytes) -> Reply {
+    Reply::Bulk(BASE64.encode(context).into())
+}
+
+/// Returns the context of a key, and the list of its versions.
+pub(super) fn describe_key(context: Bytes, siblings: Vec<kv::Sibling>) -> [Reply; 2] {
+    let versions = siblings.into_iter().map(describe_sibling).collect();
+    [describe_context(context), Reply::List(versions)]
 }
 
 fn describe_sibling(sibling: kv::Sibling) -> Reply {

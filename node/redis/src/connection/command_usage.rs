@@ -33,7 +33,7 @@ const EXEMPT_COMMANDS: [&str; 10] = [
 
 /// Returns whether a command accesses data. Only those are sampled.
 fn accesses_data(name: &[u8]) -> bool {
-    use StandaloneCommand::{Dbsize, Flushall, Flushdb, Keys, Scan, Siblings};
+    use StandaloneCommand::{Dbsize, Flushall, Flushdb, Keys, Query, Scan, Siblings};
 
     commands::lookup(name).is_some_and(|spec| {
         matches!(
@@ -42,7 +42,7 @@ fn accesses_data(name: &[u8]) -> bool {
                 | CommandHandler::Script(ScriptCommand::Eval { .. })
                 | CommandHandler::Multi(MultiCommand::Watch)
                 | CommandHandler::Standalone(
-                    Dbsize | Flushall | Flushdb | Keys | Scan | Siblings(_)
+                    Dbsize | Flushall | Flushdb | Keys | Query | Scan | Siblings(_)
                 )
         )
     })

@@ -11,7 +11,9 @@ use crate::backend::KeyspaceClient;
 use crate::backend::awaited_writes::AwaitedWrite;
 use crate::backend::scan::KeyListing;
 use crate::backend::wait;
-use crate::commands::{CommandArgs, SiblingCommand, StandaloneCommand, siblings_reply};
+use crate::commands::{
+    CommandArgs, SiblingCommand, StandaloneCommand, index_query, siblings_reply,
+};
 use crate::limits::REDIS_KEYS_BYTES_MAX;
 use crate::protocol::reply::{Reply, RespVersion};
 use crate::protocol::{arguments, errors};
@@ -36,6 +38,11 @@ impl RedisSession {
             StandaloneCommand::Scan => {
                 let page = self.backend().scan(args, &self.frontend.cursors, 1).await;
                 return page.map(KeyListing::into_scan_reply);
+            }
+            StandaloneCommand::Query => {
+                let query = index_query::parse(CommandArgs(args))?;
+                let page = Box::pin(self.backend().query_page(&query)).await?;
+                return Ok(index_query::reply(page, query.keys_only));
             }
             StandaloneCommand::Keys => {
                 let keys = self.backend().keys(arg(1), REDIS_KEYS_BYTES_MAX).await;
