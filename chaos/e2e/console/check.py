@@ -16,6 +16,7 @@ from pathlib import Path
 from backups import check_backups
 from cluster import cut_off, kv
 from incident import await_copied_samples, check_failed_write, check_partition_pages, check_shared_urls, fail_a_write
+from indexes import check_indexes
 from page import Page
 from selenium.webdriver import Keys
 from selenium.webdriver.common.by import By
@@ -141,6 +142,7 @@ def main() -> None:
     check_hour(page)
     check_failed_write(page)
     check_usage(page)
+    check_indexes(page)
 
     page.tab("Keyspaces", "default")
     page.until("what an alter would change", lambda: page.driver.find_element(By.TAG_NAME, "summary").click() or "After the change: Writes wait for the nearest majority" in page.text())

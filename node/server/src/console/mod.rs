@@ -11,7 +11,7 @@
 //! routes         dispatches API requests to these handlers:
 //!                  cluster_overview (zone_link, key_counts, shard_summary, operations),
 //!                  metrics_history (time_series, event_timeline, peer_samples),
-//!                  key_browser, key_versions, edit_key, conflicts,
+//!                  key_browser, key_versions, edit_key, index_query, conflicts,
 //!                  resolve_conflicts (resolved_value), admin_actions, backup_rehearsal
 //! ```
 //!
@@ -32,6 +32,7 @@ mod edit_key;
 mod encoding;
 mod error;
 mod event_timeline;
+mod index_query;
 mod key_browser;
 mod key_counts;
 mod key_versions;

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::error::ConsoleError;
 use super::user::ConsoleUser;
 use super::{
-    admin_actions, cluster_overview, conflicts, edit_key, key_browser, key_versions,
+    admin_actions, cluster_overview, conflicts, edit_key, index_query, key_browser, key_versions,
     metrics_history, resolve_conflicts, usage,
 };
 use crate::access::ProtectedResource;
@@ -30,6 +30,7 @@ impl ConsoleUser<'_> {
             "top" => usage::top(self, params).await,
             "slow" => usage::slow_log(self, params).await,
             "keys" => key_browser::list_keys(self, params).await,
+            "query" => index_query::run(self, params).await,
             "edit" => edit_key::apply_edit(self, params).await,
             "rehearsal" => self
                 .console

@@ -33,6 +33,7 @@ const SCRIPT: &str = concat!(
     include_str!("page/conflicts.js"),
     include_str!("page/key.js"),
     include_str!("page/browse.js"),
+    include_str!("page/indexes.js"),
     include_str!("page/keyspaces.js"),
     include_str!("page/backups.js"),
     include_str!("page/usage.js"),

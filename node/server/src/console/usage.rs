@@ -1,6 +1,6 @@
 //! The reports of the `Usage` service, for the pages Top, Slow requests and Keyspaces.
 
-use meridian_health_summary::{format_client, format_phases};
+use meridian_health_summary::{format_client, format_index_state, format_phases};
 use meridian_proto::admin::v1 as pb;
 use meridian_proto::admin::v1::top_request::Order;
 use serde_json::{Value, json};
@@ -22,9 +22,21 @@ pub(super) async fn sizes(user: &ConsoleUser<'_>) -> Result<Value, Status> {
             "backlog_bytes": size.backlog_bytes,
             "max_bytes": size.max_bytes,
             "complete": size.complete,
+            "indexes": size.indexes.iter().map(index_to_json).collect::<Value>(),
         })
     });
     Ok(json!({ "keyspaces": sizes.collect::<Value>() }))
+}
+
+fn index_to_json(index: &pb::Index) -> Value {
+    json!({
+        "name": index.name,
+        "prefix": index.prefix,
+        "fields": index.fields,
+        "entries": index.entries,
+        "bytes": index.bytes,
+        "state": format_index_state(index),
+    })
 }
 
 pub(super) async fn top(user: &ConsoleUser<'_>, params: &Value) -> Result<Value, Status> {

@@ -16,6 +16,7 @@ function pageParameters() {
         case "Top": return { ...(usage.keyspace && { keyspace: usage.keyspace }), by: usage.by };
         case "Slow requests": return { ...(usage.keyspace && { keyspace: usage.keyspace }) };
         case "Browse": return { keyspace: state.keyspace, ...bytesParameter("prefix", browse.prefix), ...bytesParameter("key", browse.key) };
+        case "Indexes":
         case "Conflicts": return { keyspace: state.keyspace };
         default: return {};
     }

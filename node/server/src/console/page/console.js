@@ -8,6 +8,7 @@ const PAGES = {
     Top: { show: showTop, load: loadUsage("top"), isDue: isUsageDue },
     "Slow requests": { show: showSlowRequests, load: loadUsage("slow"), isDue: isUsageDue },
     Browse: { show: showBrowse, load: loadBrowse },
+    Indexes: { show: showIndexes, load: loadUsage("sizes"), isDue: isUsageDue },
     Conflicts: { show: showConflicts, load: loadConflicts },
     Keyspaces: { show: showKeyspaces, load: loadUsage("sizes"), isDue: isUsageDue },
     Backups: { show: showBackups, load: loadRehearsal, isDue: () => true },

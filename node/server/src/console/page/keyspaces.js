@@ -12,7 +12,7 @@ function counted(keyspace, count) {
 
 function chooseKeyspace(name) {
     state.keyspace = name;
-    forget("keys", "key", "holders", "conflicts");
+    forget("keys", "key", "holders", "conflicts", "query");
     Object.assign(browse, { prefix: "", pages: [""], key: null });
 }
 
