@@ -32,7 +32,7 @@ const ALL: &str = "none node user operator";
 const ROWS: &[(&str, &str, &str)] = &[
     (
         "kv.v1.Kv",
-        "Hello Get Put Delete Add Expire ChangeFields ChangeMembers BatchGet BatchWrite Scan Operate Transact ViewOpen ViewClose LeaseAcquire LeaseRenew LeaseEnd LeaseGet Watch",
+        "Hello Get Put Delete Add Expire ChangeFields ChangeMembers BatchGet BatchWrite Scan Query Operate Transact ViewOpen ViewClose LeaseAcquire LeaseRenew LeaseEnd LeaseGet Watch",
         USERS,
     ),
     (

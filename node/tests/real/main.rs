@@ -40,6 +40,8 @@ mod health;
 #[cfg(test)]
 mod identity;
 #[cfg(test)]
+mod indexes;
+#[cfg(test)]
 mod join;
 #[cfg(test)]
 mod key_redaction;

@@ -79,8 +79,13 @@ impl OperatorClients {
     }
 
     async fn create_keyspace(&mut self, name: &str) {
+        let options = meridian_client::KeyspaceOptions::default();
+        let options = options
+            .index("eu", "eu/", &["a:text"])
+            .index("all", "", &["a:text"]);
         let request = pb::KeyspaceCreateRequest {
             name: name.to_owned(),
+            settings: options.settings,
             ..pb::KeyspaceCreateRequest::default()
         };
         let (admin, request) = (&self.admin, &request);

@@ -446,11 +446,32 @@ fn reader_calls() -> Vec<(&'static str, Vec<u8>, RequiredPermission)> {
     ]
 }
 
+/// Returns queries of an index of the prefix `eu/`, and of one of all keys.
+fn query_calls() -> Vec<RpcCase> {
+    let cases = [
+        ("eu", RequiredPermission::Read),
+        ("all", RequiredPermission::ReadAll),
+    ];
+    let cases = cases.map(|(index, needs)| {
+        let query = Some(kv::Query {
+            index: index.to_owned(),
+            ..kv::Query::default()
+        });
+        let request = kv::QueryRequest {
+            keyspace: orders(),
+            query,
+        };
+        ("/kv.v1.Kv/Query", request.encode_to_vec(), needs)
+    });
+    cases.into()
+}
+
 pub(super) fn calls() -> Vec<(String, Bytes, RequiredPermission)> {
     let with_body = [
         keyspace_calls(),
         update_calls(),
         lease_calls(),
+        query_calls(),
         reader_calls(),
     ];
     let with_body = with_body.into_iter().flatten();
