@@ -325,7 +325,7 @@ impl Core {
                 }
             }
             PeerMessage::FastPath { group, message } => self.handle_fast_path(group, *message),
-            PeerMessage::Pulse(pulse) => self.node.pulses.record(from, pulse),
+            PeerMessage::Pulse(pulse) => self.tracker.on_pulse(&mut self.node, from, pulse),
             PeerMessage::Admission(message) => self.handle_bootstrap_message(from, message),
             PeerMessage::Relayed(relayed) => {
                 if let Some((from, message)) =

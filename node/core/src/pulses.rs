@@ -43,12 +43,26 @@ impl PulseTable {
         self.ticks
     }
 
-    pub(crate) fn record(&mut self, from: NodeId, pulse: Pulse) {
+    /// Records a pulse. Returns whether it is the first since its core has restarted.
+    pub(crate) fn record(&mut self, from: NodeId, pulse: Pulse) -> bool {
         if !self.is_running(from, pulse.boot) {
             self.resumed.insert(from);
         }
+
+        let has_restarted = self.age(from, pulse.boot).is_none()
+            && self
+                .senders_on(from)
+                .any(|(earlier, _)| earlier.core_index == pulse.core_index);
         self.senders
             .insert(self.key(from, pulse.boot), (pulse, self.ticks));
+        has_restarted
+    }
+
+    /// Returns the nodes whose pulses have ceased although they share a group with this core.
+    pub(crate) fn silent_nodes(&self) -> impl Iterator<Item = NodeId> {
+        self.recipients.iter().copied().filter(|node| {
+            self.senders_on(*node).next().is_some() && self.running_on(*node).next().is_none()
+        })
     }
 
     /// Counts a tick. Returns the nodes of which a core has fallen silent, started or resumed.
@@ -113,11 +127,15 @@ impl PulseTable {
         self.recipients.iter().flat_map(to_node).collect()
     }
 
-    fn running_on(&self, node: NodeId) -> impl Iterator<Item = &Pulse> {
+    fn senders_on(&self, node: NodeId) -> impl Iterator<Item = &(Pulse, usize)> {
         let senders = self.senders.range((node, 0)..=(node, u64::MAX));
-        senders
-            .filter(|(_, (_, arrived))| self.ticks - arrived < self.silent_ticks)
-            .map(|(_, (pulse, _))| pulse)
+        senders.map(|(_, sender)| sender)
+    }
+
+    fn running_on(&self, node: NodeId) -> impl Iterator<Item = &Pulse> {
+        self.senders_on(node)
+            .filter(|(_, arrived)| self.ticks - arrived < self.silent_ticks)
+            .map(|(pulse, _)| pulse)
     }
 
     const fn key(&self, node: NodeId, boot: u64) -> (NodeId, u64) {

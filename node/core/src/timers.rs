@@ -75,6 +75,7 @@ impl Core {
     }
 
     fn expire_waiters(&mut self) {
+        self.tracker.expire_silent(&self.node);
         let (now, transfer_time) = (self.node.now, self.node.transfer_time());
         for waiter in self.tracker.waiters.take_expired(now, transfer_time) {
             let Some(waiter) = self.tracker.try_next_replica(&self.node, waiter) else {

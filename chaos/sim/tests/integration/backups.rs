@@ -26,11 +26,15 @@ fn run_seed(seed: u64, mode: Mode, topology: Topology, injected_bugs: InjectedBu
 }
 
 /// Runs `seeds` and asserts that none violates a guarantee. Also asserts that the runs took
-/// incremental backups and restored them, so that the checks were not vacuous.
+/// incremental backups and restored them, so that the checks were not vacuous. The faults of
+/// about every other seed leave no time for an increment, so later seeds follow until there are enough.
 fn assert_guarantees_hold(seeds: std::ops::Range<u64>, mode: Mode, topology: Topology) {
-    let (mut increments, mut restored) = (0, 0);
-    let count = seeds.end - seeds.start;
-    for seed in seeds {
+    let (mut increments, count) = (0, seeds.end - seeds.start);
+    for seed in seeds.start..seeds.start + SEEDS_MAX {
+        if seed >= seeds.end && increments > count {
+            break;
+        }
+
         let report = run_seed(seed, mode, topology, InjectedBugs::default());
         let details = report.violation.as_ref();
         let details = details.map(|failure| failure.details.join("\n"));
@@ -41,9 +45,8 @@ fn assert_guarantees_hold(seeds: std::ops::Range<u64>, mode: Mode, topology: Top
             report.failure_line()
         );
         increments += report.stats.backups.incremental_reads;
-        restored += report.stats.backups.restored;
+        assert_eq!(report.stats.backups.restored, 1, "seed {seed}");
     }
-    assert_eq!(restored, count);
     assert!(increments > count, "only {increments} increments");
 }
 

@@ -86,8 +86,12 @@ fn assert_detected(topology: Topology, injected_bugs: InjectedBugs) {
 /// Asserts that one of the first `SEEDS_MAX` seeds detects `injected_bugs` in a run of `seconds`
 /// seconds.
 fn assert_detected_in(seconds: u64, topology: Topology, injected_bugs: InjectedBugs) {
+    assert_detected_with(|seed| options(seed, seconds, topology, injected_bugs));
+}
+
+fn assert_detected_with(options: impl Fn(u64) -> RunOptions) {
     let failure = (1..=SEEDS_MAX)
-        .map(|seed| run_seed(seed, seconds, topology, injected_bugs))
+        .map(|seed| run(options(seed), TraceWriter::default()))
         .find(|report| report.violation.is_some());
     let line = failure
         .as_ref()
@@ -327,16 +331,23 @@ fn transaction_locks_lost_in_a_restart_are_detected() {
     );
 }
 
+/// The read must fall between a decision and its resolution. That takes a round trip between zones in a `sync` keyspace,
+/// and about a millisecond within one zone.
 #[test]
 fn read_that_ignores_a_prepared_transaction_is_detected() {
-    assert_detected_in(
-        TRANSACTION_SECONDS,
-        Topology::ONE_BY_THREE,
-        InjectedBugs {
-            read_through_prepared: BugSwitch::ON,
-            ..InjectedBugs::default()
-        },
-    );
+    let injected_bugs = InjectedBugs {
+        read_through_prepared: BugSwitch::ON,
+        ..InjectedBugs::default()
+    };
+    assert_detected_with(|seed| RunOptions {
+        mode: meridian_core::catalog::Mode::Sync,
+        ..options(
+            seed,
+            TRANSACTION_SECONDS,
+            Topology::THREE_BY_ONE,
+            injected_bugs,
+        )
+    });
 }
 
 #[test]

@@ -140,6 +140,7 @@ impl ZoneAckWaiters {
             reason: WaitReason::ZoneAcks(Box::new(wait)),
             forwarded: None,
             fallback: None,
+            addressee: None,
         };
         match tracker.waiters.try_add(waiter) {
             Ok(ticket) => {

@@ -17,6 +17,7 @@ use std::sync::Arc;
 
 use crate::api::message_relay::PeerRoutes;
 use crate::api::peer_message::PeerMessage;
+use crate::api::pulse::Pulse;
 use crate::api::request::{
     ControlRequest, LocalRequest, Query, Read, ReadLevel, Request, Response, ShardRequest,
 };
@@ -105,7 +106,13 @@ impl RequestTracker {
     ) {
         let reason = WaitReason::Forwarded(no_response_error(&request));
         match to.filter(|_| claim_forward_hop(routed.origin, &mut request)) {
-            Some(to) => self.send_request(node, to, request, Waiter::for_request(routed, reason)),
+            Some(to) => {
+                let waiter = Waiter {
+                    addressee: Some(to),
+                    ..Waiter::for_request(routed, reason)
+                };
+                self.send_request(node, to, request, waiter);
+            }
             None => self.respond(routed.origin, Err(cannot_forward_error(routed, to))),
         }
     }
@@ -204,9 +211,26 @@ impl RequestTracker {
     /// out at the next tick, so that their senders can retry before their own deadlines.
     pub(crate) fn set_routes(&mut self, node: &mut NodeContext, routes: Arc<PeerRoutes>) {
         for target in routes.down.difference(&node.routes.down) {
-            self.waiters.expire_sent_to(*target);
+            self.waiters.expire_sent_to(*target, |_| true);
         }
         node.replace_routes(routes);
+    }
+
+    /// Records a pulse. A node that has restarted has lost its requests, even if it never counted as down.
+    pub(crate) fn on_pulse(&mut self, node: &mut NodeContext, from: NodeId, pulse: Pulse) {
+        if node.pulses.record(from, pulse) {
+            self.waiters.expire_sent_to(from, |_| true);
+        }
+    }
+
+    /// Ends the wait for the nodes that have fallen silent. While such a node is still known as a group's leader, a retry
+    /// would only reach it again.
+    pub(crate) fn expire_silent(&mut self, node: &NodeContext) {
+        for target in node.pulses.silent_nodes() {
+            self.waiters.expire_sent_to(target, |group| {
+                self.leaders.local_leader(group) != Some(target)
+            });
+        }
     }
 
     /// Handles a waiter that got no response in time, and returns its error. If its request was

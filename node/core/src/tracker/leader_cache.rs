@@ -21,6 +21,13 @@ pub(super) struct LeaderCache {
     hints: BTreeMap<GroupId, NodeId>,
 }
 
+impl LeaderCache {
+    /// Returns the leader according to this core's replica of `group`.
+    pub(super) fn local_leader(&self, group: GroupId) -> Option<NodeId> {
+        *self.local.get(&group)?
+    }
+}
+
 impl RequestTracker {
     /// Records the leader according to a replica on this core, when the replica is opened or the
     /// leader changes.

@@ -35,6 +35,8 @@ pub(crate) struct Waiter {
     pub(crate) forwarded: Option<ForwardedRequest>,
     /// Set while a read that any replica can serve is in flight to one of them.
     pub(crate) fallback: Option<Box<ReplicaFallback>>,
+    /// Set while a request is in flight to the only node that can serve it.
+    pub(crate) addressee: Option<NodeId>,
 }
 
 impl Waiter {
@@ -47,6 +49,7 @@ impl Waiter {
             reason,
             forwarded: None,
             fallback: None,
+            addressee: None,
         }
     }
 
@@ -69,6 +72,7 @@ impl Waiter {
             reason: WaitReason::Internal(wait),
             forwarded: None,
             fallback: None,
+            addressee: None,
         }
     }
 }
@@ -225,13 +229,15 @@ impl WaiterTable {
         })
     }
 
-    /// Ends the deadline of the waiters whose request was forwarded to `target`, as the presumed
-    /// leader or as one of several replicas.
-    pub(super) fn expire_sent_to(&mut self, target: NodeId) {
+    /// Ends the deadline of the waiters whose request was forwarded to `target`. If that was the presumed leader of a group,
+    /// `is_selected` must accept the group.
+    pub(super) fn expire_sent_to(&mut self, target: NodeId, is_selected: impl Fn(GroupId) -> bool) {
         for waiter in self.by_ticket.values_mut() {
-            let leader = waiter.forwarded.as_ref().map(|forwarded| forwarded.target);
+            let forwarded = waiter.forwarded.as_ref();
+            let leader = forwarded.filter(|forwarded| is_selected(forwarded.group));
+            let leader = leader.map(|forwarded| forwarded.target);
             let replica = waiter.fallback.as_ref().map(|fallback| fallback.target);
-            if leader.or(replica) == Some(target) {
+            if leader.or(replica).or(waiter.addressee) == Some(target) {
                 waiter.deadline_ns = 0;
             }
         }

@@ -4,6 +4,7 @@
 mod bounds;
 mod descending_scans;
 mod follower_commit;
+mod forwarded_requests;
 mod leader_balance;
 mod leader_placement;
 mod links;
