@@ -125,9 +125,9 @@ impl ZoneAckWaiters {
             tracker.respond(origin, Ok(with_holders(wait.response, holders)));
             return;
         }
-        // A client that requested a write level must learn before its deadline which zones were
-        // reached. Any other request may wait for all of its remaining time.
-        let deadline_ns = if wait.zones > 1 {
+        // A client must learn before its deadline which zones were reached, if it has requested a write level or if a zone
+        // is lost. Any other request may wait for all of its remaining time, and is then retried.
+        let deadline_ns = if wait.zones > 1 || progress.group.zones_blocking_writes().is_some() {
             response_deadline_ns(progress.node, wait.group, origin, deadline_ns)
         } else {
             deadline_ns
