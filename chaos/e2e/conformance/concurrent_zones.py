@@ -100,6 +100,8 @@ CASES = [
     pair(NUMBER, "INCR K", "INCRBY K 5", "16"),
     pair(NUMBER, "DECR K", "DECRBY K 5", "4"),
     twice("", "SET K 0 NX; INCR K", "2"),
+    pair(NUMBER, "INCREX K", "INCREX K BYINT 2 EX 3600 ENX", "13"),
+    twice(NUMBER, "INCREX K UBOUND 11", REJECTED),
     twice(NUMBER, "INCRBYFLOAT K 0.5", REJECTED),
     twice(HASH, "HINCRBYFLOAT K f 0.5", REJECTED),
     twice(HASH, "HINCRBY K f 1", {"f": "12", "g": "1"}),

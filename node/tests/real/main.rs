@@ -88,6 +88,8 @@ mod redis;
 #[cfg(test)]
 mod redis_blocked_pops;
 #[cfg(test)]
+mod redis_bounds;
+#[cfg(test)]
 mod redis_contention;
 #[cfg(test)]
 mod redis_guarantees;

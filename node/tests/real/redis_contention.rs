@@ -14,7 +14,7 @@ const INCREMENT: &str =
     "local n = (redis.call('get', KEYS[1]) or 0) + 1 redis.call('set', KEYS[1], n) return n";
 
 /// Starts `zones`, whose first Redis database is a `sync` keyspace.
-async fn start(zones: &[usize], answer_ms: u32) -> Cluster {
+pub(crate) async fn start(zones: &[usize], answer_ms: u32) -> Cluster {
     let config = format!("redis_databases = ['ledger']\nredis_answer_ms = {answer_ms}");
     let cluster = Cluster::prepare(zones, &["--allow-fault-injection"]);
     cluster.set_config(&config);

@@ -40,7 +40,7 @@ pub(super) fn hincrbyfloat(
 }
 
 /// A rejection aborts the transaction, because Redis would have run all of it.
-fn check_allowed(overlay: &mut TxnOverlay) -> Result<(), Reply> {
+pub(super) fn check_allowed(overlay: &mut TxnOverlay) -> Result<(), Reply> {
     if !overlay.rejects_float_increments {
         return Ok(());
     }

@@ -11,6 +11,7 @@ mod counters;
 mod expiry;
 mod floats;
 mod hashes;
+pub(crate) mod increx;
 pub(crate) mod index_query;
 mod keys;
 mod set;
@@ -267,6 +268,7 @@ pub(super) static ALL: &[CommandSpec] = &[
     data("incr", 2, KeySpec::First, counters::incr),
     data("incrby", 3, KeySpec::First, counters::incrby),
     data("incrbyfloat", 3, KeySpec::First, floats::incrbyfloat),
+    data("increx", -2, KeySpec::First, increx::increx),
     other("info", -1, CommandHandler::Local(LocalCommand::Info)),
     other(
         "keys",

@@ -420,11 +420,10 @@ fn commit_actions(lines: &[&str]) -> Vec<String> {
                 .collect();
             format!("{changes:?}")
         }
-        Action::Get(_)
-        | Action::Delete(_)
-        | Action::Expire(_)
-        | Action::ChangeMembers(_)
-        | Action::BoundedWrite(_) => "other".to_owned(),
+        Action::BoundedWrite(write) => format!("add from {:?}", write.bounds[0].min),
+        Action::Get(_) | Action::Delete(_) | Action::Expire(_) | Action::ChangeMembers(_) => {
+            "other".to_owned()
+        }
     };
     actions
         .filter_map(|action| action.action.map(describe))
@@ -452,6 +451,20 @@ fn increment_after_a_put_is_committed_as_an_add() {
             &[r#"[Put(b"0")]"#, "[Add(2)]"],
         ),
         (&["hincrby h n 2", "hincrby h n 2"], &["[Add(4)]"]),
+    ] {
+        assert_eq!(commit_actions(lines), expected, "{lines:?}");
+    }
+}
+
+#[test]
+fn commit_carries_the_bounds_that_its_sum_is_within() {
+    for (lines, expected) in [
+        (&["increx c lbound 0"][..], &["add from Some(0)"][..]),
+        (&["increx c lbound 1", "incr c"], &["add from Some(1)"]),
+        (&["increx c lbound 1", "decrby c 5"], &["add -4"]),
+        (&["increx c lbound 0", "set c 7"], &["put 7"]),
+        (&["increx c byint -1 lbound 0"], &[]),
+        (&["increx c"], &["add 1"]),
     ] {
         assert_eq!(commit_actions(lines), expected, "{lines:?}");
     }

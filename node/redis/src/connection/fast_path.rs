@@ -12,11 +12,12 @@ use meridian_proto::kv::v1 as kv;
 use meridian_proto::kv::v1::operation::Operation;
 
 use crate::backend::OpResult;
+use crate::commands::increx::{IncrexOptions, integer_reply};
 use crate::commands::{
     CommandArgs, MemberCommand, MemberFormat, SetCondition, SetOptions, failure_reply, field_pairs,
     parse_member_command,
 };
-use crate::overlay::{FieldChange, StoredValue, change_fields_op};
+use crate::overlay::{FieldChange, StoredValue, TtlChange, bounded_add, change_fields_op};
 use crate::protocol::arguments::{ExpiryUnit, is_keyword, parse_integer};
 use crate::protocol::errors;
 use crate::protocol::reply::Reply;
@@ -32,6 +33,8 @@ pub(crate) enum ReplyFormat {
     /// 1 if the write's condition held, and 0 otherwise.
     ConditionHeld,
     Sum,
+    /// The sum and this amount, or the unchanged value and 0 if the sum is out of bounds.
+    SumAndAmount(i64),
     /// The new value of an incremented hash field.
     FieldSum,
     /// The number of hash fields that were added or removed.
@@ -62,7 +65,7 @@ pub(super) fn translate(
     let fast = |op, format| Some(FastPathCommand { op, format });
     let add = |by| {
         fast(
-            ShardOp::Client(Operation::Add(add_op(key.clone(), by))),
+            ShardOp::Client(Operation::Add(TtlChange::Keep.to_add(key.clone(), by))),
             ReplyFormat::Sum,
         )
     };
@@ -79,6 +82,7 @@ pub(super) fn translate(
         2 if is_keyword(name, "decr") => add(-1),
         3 if is_keyword(name, "incrby") => add(parse_integer(args.at(2)).ok()?),
         3 if is_keyword(name, "decrby") => add(parse_integer(args.at(2)).ok()?.checked_neg()?),
+        2.. if is_keyword(name, "increx") => translate_increx(key, args, now_ms),
         2 if is_keyword(name, "del") || is_keyword(name, "unlink") => {
             fast(delete_op(key), ReplyFormat::ComparisonHeld)
         }
@@ -170,12 +174,17 @@ fn translate_hash_write(key: Bytes, args: CommandArgs<'_>) -> Option<FastPathCom
     Some(FastPathCommand { op, format })
 }
 
-fn add_op(key: Bytes, by: i64) -> kv::Add {
-    kv::Add {
-        key,
-        by,
-        ..kv::Add::default()
-    }
+fn translate_increx(key: Bytes, args: CommandArgs<'_>, now_ms: u64) -> Option<FastPathCommand> {
+    let (add, bounds) = IncrexOptions::parse(args, now_ms)
+        .ok()?
+        .to_add(key, now_ms)?;
+    Some(FastPathCommand {
+        format: ReplyFormat::SumAndAmount(add.by),
+        op: ShardOp::Client(match bounds {
+            Some(bounds) => Operation::BoundedWrite(bounded_add(add, bounds)),
+            None => Operation::Add(add),
+        }),
+    })
 }
 
 fn delete_op(key: Bytes) -> ShardOp {
@@ -278,6 +287,9 @@ impl ReplyFormat {
                     None => unexpected_response(),
                 }
             }
+            (Self::SumAndAmount(by), WireResponse::Write(write)) => write
+                .number
+                .map_or_else(unexpected_response, |sum| integer_reply(sum, by)),
             (Self::ComparisonHeld, WireResponse::Transact(txn)) if !txn.repeated => {
                 Reply::flag(txn.succeeded)
             }
@@ -298,6 +310,13 @@ impl ReplyFormat {
                 failure_reply(reason).unwrap_or_else(|| errors::from_service(error))
             }
             (Self::FieldSum, "NOT_A_NUMBER") => errors::field_not_a_number(),
+            (Self::SumAndAmount(_), "OUT_OF_BOUNDS") if error.effect() == kv::Effect::None => {
+                let value = error
+                    .metadata
+                    .get("value")
+                    .and_then(|text| text.parse().ok());
+                value.map_or_else(unexpected_response, |value| integer_reply(value, 0))
+            }
             _ => errors::from_service(error),
         }
     }

@@ -12,7 +12,7 @@ pub(crate) type FieldChange = kv::field_change::Change;
 
 /// Specifies what happens to the TTL of a counter or a hash that is updated instead of replaced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum TtlChange {
+pub(crate) enum TtlChange {
     Keep,
     /// Sets the expiry time, or removes the TTL if the time is `None`.
     Set(Option<u64>),
@@ -67,6 +67,25 @@ impl TtlChange {
             Self::Keep => 0,
             Self::Set(at) => at.unwrap_or(0),
         }
+    }
+
+    /// Returns the increment of `key` that makes this change.
+    pub(crate) fn to_add(self, key: Bytes, by: i64) -> kv::Add {
+        kv::Add {
+            key,
+            by,
+            expires_at_ms: self.expires_at_ms(),
+            renews: self != Self::Keep,
+            ..kv::Add::default()
+        }
+    }
+}
+
+/// Builds the operation that applies `add` only if the sum lies within `bounds`.
+pub(crate) fn bounded_add(add: kv::Add, bounds: kv::Bounds) -> kv::BoundedWrite {
+    kv::BoundedWrite {
+        write: Some(kv::bounded_write::Write::Add(add)),
+        bounds: vec![bounds],
     }
 }
 
@@ -140,13 +159,7 @@ pub(super) fn action(key: Bytes, change: KeyChange, merges_if_equal: bool) -> kv
             intent: kv::Intent::Overwrite.into(),
             ..kv::Delete::default()
         }),
-        KeyChange::Add { by, ttl } => kv::action::Action::Add(kv::Add {
-            key,
-            by,
-            expires_at_ms: ttl.expires_at_ms(),
-            renews: ttl != TtlChange::Keep,
-            ..kv::Add::default()
-        }),
+        KeyChange::Add { by, ttl } => kv::action::Action::Add(ttl.to_add(key, by)),
         KeyChange::Expire(at) => kv::action::Action::Expire(kv::Expire {
             key,
             expires_at_ms: at.unwrap_or(0),

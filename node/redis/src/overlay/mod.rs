@@ -29,8 +29,8 @@ use meridian_proto::kv::v1 as kv;
 
 pub(super) use hash_scan::HashScanArgs;
 use increments::IncrementsAfterPut;
-pub(super) use key_change::{FieldChange, change_fields_op};
-use key_change::{KeyChange, TtlChange, action};
+pub(super) use key_change::{FieldChange, TtlChange, bounded_add, change_fields_op};
+use key_change::{KeyChange, action};
 pub(super) use key_listings::KeyListings;
 pub(super) use members::FetchedResults;
 pub(super) use stored_value::{FieldRequest, RedisValue, StoredValue, type_name};
@@ -56,6 +56,8 @@ pub(super) struct TxnOverlay {
     missing_fields: BTreeMap<Bytes, FieldRequest>,
     changes: BTreeMap<Bytes, KeyChange>,
     increments: IncrementsAfterPut,
+    /// The bounds of the last increment of each key that has had any.
+    bounds: BTreeMap<Bytes, kv::Bounds>,
     pub(super) members: members::MemberState,
     /// The results that were fetched from the store for the `KEYS` and `SCAN` calls of the
     /// transaction's Lua scripts.
@@ -271,6 +273,27 @@ impl TxnOverlay {
         Ok(sum)
     }
 
+    /// Records the bounds of the increment that was just added to `key`. The commit carries them, because an unchanged key
+    /// shows only that this zone stays within them.
+    pub(super) fn set_bounds(&mut self, key: &Bytes, bounds: kv::Bounds) {
+        self.bounds.insert(key.clone(), bounds);
+    }
+
+    /// Returns the write for `change`, with the key's bounds unless a later command without any has left them.
+    fn bounded_action(&self, key: &Bytes, change: &KeyChange) -> Option<kv::action::Action> {
+        let (KeyChange::Add { by, ttl }, Some(bounds), Some(StoredValue::Present(sum))) =
+            (change, self.bounds.get(key), self.values.get(key))
+        else {
+            return None;
+        };
+
+        let range = bounds.min.unwrap_or(i64::MIN)..=bounds.max.unwrap_or(i64::MAX);
+        let write = bounded_add(ttl.to_add(key.clone(), *by), bounds.clone());
+        range
+            .contains(&parse_integer(&sum.bytes)?)
+            .then_some(kv::action::Action::BoundedWrite(write))
+    }
+
     /// Changes the expiry time of a key whose current value is `found`. A time that has passed
     /// deletes the key.
     pub(super) fn expire(&mut self, key: &Bytes, found: RedisValue, expires_at_ms: Option<u64>) {
@@ -373,9 +396,13 @@ impl TxnOverlay {
         let actions = leading.into_iter().chain(others).flat_map(|(key, change)| {
             let mut change = change.clone();
             let add = self.increments.split(key, &mut change);
-            let changes = std::iter::once(change).chain(add);
-            changes.map(|change| kv::Action {
-                action: Some(action(key.clone(), change, !self.seen_keys.contains(key))),
+            let to_action = |change| action(key.clone(), change, !self.seen_keys.contains(key));
+            let first = self
+                .bounded_action(key, &change)
+                .unwrap_or_else(|| to_action(change));
+            let writes = std::iter::once(first).chain(add.map(to_action));
+            writes.map(|write| kv::Action {
+                action: Some(write),
             })
         });
         actions.collect()
