@@ -13,7 +13,7 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
 use crate::api::fast_path::FastPathMessage;
-use crate::api::inputs_outputs::{Input, Outputs};
+use crate::api::inputs_outputs::{Input, OperatorNotice, Outputs};
 use crate::api::link_delays::LinkDelays;
 use crate::api::node_condition::UnhealthyNodes;
 use crate::api::peer_message::{PeerMessage, ReplicationMessage};
@@ -171,9 +171,11 @@ impl Core {
         core.open_groups()?;
         core.members.init_store_validity(&core.node)?;
         core.members.init_upgrade_tracker(&core.node);
-        // No peer is connected yet, so discard the outputs. The first ticks resend the ones that
-        // matter.
-        core.tracker.out = Outputs::default();
+        // No peer is connected yet, so discard the outputs. The first ticks resend the ones that matter, except the
+        // elections that sole voters have just won. The first call into the core reports those.
+        let notices = std::mem::take(&mut core.tracker.out).notices.into_iter();
+        let leaders = notices.filter(|notice| matches!(notice, OperatorNotice::Leader { .. }));
+        core.tracker.out.notices = leaders.collect();
         core.tracker.take_internal_responses();
         Ok(core)
     }
@@ -211,6 +213,7 @@ impl Core {
         action: impl FnOnce(&mut Self) -> T,
     ) -> T {
         self.node.now = now;
+        out.notices.append(&mut self.tracker.out.notices);
         std::mem::swap(&mut self.tracker.out, out);
         let result = action(self);
         if let Some(error) = self.node.read_error.take() {

@@ -46,7 +46,7 @@ pub(crate) struct RequestTracker {
     /// The undelivered responses to requests that the core sent to itself.
     internal_responses: Vec<(RequestId, Result<Response, Error>)>,
     /// The buffer for outgoing responses and messages, which the server or simulator lends for the
-    /// duration of one call into the core. Empty between calls.
+    /// duration of one call into the core. Empty between calls, except for the notices from the opening of the core.
     pub(crate) out: Outputs,
 }
 
