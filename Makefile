@@ -55,7 +55,7 @@ BUILD_CHAOS = $(BUILD) $(if $(filter release,$(PROFILE)),-p meridian-chaos) --bi
 .PHONY: test build-tests fmt fmt-check clippy lint audit
 .PHONY: pair swarm swarm-long experiments redis-reads
 .PHONY: conformance incidents python-check analytics-check grpc-check examples-check redis-check console-check
-.PHONY: soak members-check repair-check upgrade-check sites-check space-check bulk-check drills containers-check release-check package-check chart-check kubernetes-check
+.PHONY: soak members-check repair-check upgrade-check sites-check space-check bulk-check erasure-check drills containers-check release-check package-check chart-check kubernetes-check
 
 ##@ Try Meridian
 
@@ -248,6 +248,9 @@ space-check: binaries ## Fill disks and outboxes during splits, drains and resto
 bulk-check: PROFILE = fast
 bulk-check: binaries ## Kill nodes while they ingest the tables of imports, splits, alters, Raft snapshots and mirrors
 	@python3 -B benches/bulk_kills.py "$(BIN_DIR)"
+
+erasure-check: ## Erase a tenant from three zones of three nodes, and search their APIs and files for it
+	@$(SETUP) cargo test --package meridian-node --package meridian-features $(DEV_FEATURES) --test real -- --ignored erasure::
 
 drills: image ## Rehearse disasters on containers: two zones lost, each of two sites lost, a restore by time (DRILLS=two-zones)
 	@chaos/e2e/drills.sh "$(BIN_DIR)" $(DRILLS)

@@ -233,24 +233,72 @@ async fn replay(client: &Client, revision: &Revision) -> Result<usize, Error> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn erased_tenant_is_in_no_api_and_no_file_of_three_nodes() {
+    Box::pin(erase_and_search(1)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "keeps two cores busy for minutes; run it with make erasure-check"]
 async fn erased_tenant_is_in_no_api_and_no_file_of_nine_nodes() {
-    let cluster = Cluster::prepare(&[3, 3, 3], &["--allow-fault-injection"]);
-    cluster.set_config("slow_request_ms = 0");
-    let mut cluster = cluster.start_all();
-    let (client, mut revisions) = (connect(&cluster, "a").await, Vec::new());
+    Box::pin(erase_and_search(3)).await;
+}
+
+/// Writes both tenants into every keyspace, and returns the revision of each keyspace from before that.
+async fn write_tenants(cluster: &Cluster, client: &Client) -> Vec<Revision> {
+    let mut revisions = Vec::new();
     for keyspace in KEYSPACES {
-        let client = create(&client, keyspace).await;
+        let client = create(client, keyspace).await;
         revisions.push(current_revision(&client).await);
         ERASED.write_all_types(&client).await;
         ERASED.write_large_collections(&client).await;
         KEPT.write_all_types(&client).await;
     }
-    Box::pin(write_conflicts(&cluster, &client)).await;
-    split(&client, "siblings").await;
+    Box::pin(write_conflicts(cluster, client)).await;
+    split(client, "siblings").await;
+    revisions
+}
+
+async fn expect_only_kept_tenant(cluster: &Cluster, client: &Client, revisions: &[Revision]) {
+    assert_eq!(files_with(cluster, ERASED.0), [""; 0]);
+    assert!(!contains(&read_usage_reports(client).await, ERASED.0));
+    for ((keyspace, ..), revision) in KEYSPACES.iter().zip(revisions) {
+        let error = replay(&client.keyspace(keyspace), revision)
+            .await
+            .unwrap_err();
+        assert_eq!(error.reason(), reason::COMPACTED);
+        for zone in ["a", "b", "c"] {
+            let found = Box::pin(read_everything(&connect(cluster, zone).await, keyspace)).await;
+            assert!(
+                !contains(&found, ERASED.0) && contains(&found, KEPT.0),
+                "{keyspace} in {zone}"
+            );
+        }
+        let kept = client.open(keyspace);
+        assert_eq!(kept.field_count(KEPT.key("small/map")).await.unwrap(), 3);
+        assert!(
+            kept.get(KEPT.key("value/3"))
+                .await
+                .unwrap()
+                .value()
+                .unwrap()
+                .len()
+                > 600_000
+        );
+    }
+}
+
+/// Erases a tenant from three zones, while a node of the second one is down and after it has returned.
+async fn erase_and_search(nodes_per_zone: usize) {
+    let cluster = Cluster::prepare(&[nodes_per_zone; 3], &["--allow-fault-injection"]);
+    cluster.set_config("slow_request_ms = 0");
+    let mut cluster = cluster.start_all();
+    let client = connect(&cluster, "a").await;
+    let revisions = Box::pin(write_tenants(&cluster, &client)).await;
 
     // The erasure of an absent tenant moves the others from the journal into tables.
     assert_eq!(erase_everywhere(&client, "Absent/").await, [0; 4]);
-    cluster.kill(4);
+    let down = nodes_per_zone + nodes_per_zone / 2;
+    cluster.kill(down);
     for (keyspace, ..) in KEYSPACES {
         client
             .open(keyspace)
@@ -271,41 +319,16 @@ async fn erased_tenant_is_in_no_api_and_no_file_of_nine_nodes() {
         (error.reason(), error.effect()),
         (reason::ERASURE_INCOMPLETE, Effect::Unknown)
     );
-    assert_eq!(error.metadata()["nodes"], "n5");
-    cluster.spawn(4);
-    cluster.wait_ready(4);
+    assert_eq!(error.metadata()["nodes"], format!("n{}", down + 1));
+    cluster.spawn(down);
+    cluster.wait_ready(down);
     let erased = erase_everywhere(&client, &ERASED.prefix()).await;
     assert!(
         erased[0] > 20 && erased[2] > 20 && erased[3] > 20,
         "{erased:?}"
     );
 
-    assert_eq!(files_with(&cluster, ERASED.0), [""; 0]);
-    assert!(!contains(&read_usage_reports(&client).await, ERASED.0));
-    for ((keyspace, ..), revision) in KEYSPACES.iter().zip(&revisions) {
-        let error = replay(&client.keyspace(keyspace), revision)
-            .await
-            .unwrap_err();
-        assert_eq!(error.reason(), reason::COMPACTED);
-        for zone in ["a", "b", "c"] {
-            let found = Box::pin(read_everything(&connect(&cluster, zone).await, keyspace)).await;
-            assert!(
-                !contains(&found, ERASED.0) && contains(&found, KEPT.0),
-                "{keyspace} in {zone}"
-            );
-        }
-        let kept = client.open(keyspace);
-        assert_eq!(kept.field_count(KEPT.key("small/map")).await.unwrap(), 3);
-        assert!(
-            kept.get(KEPT.key("value/3"))
-                .await
-                .unwrap()
-                .value()
-                .unwrap()
-                .len()
-                > 600_000
-        );
-    }
+    Box::pin(expect_only_kept_tenant(&cluster, &client, &revisions)).await;
     cluster.expect_no_panic();
 }
 
