@@ -202,10 +202,20 @@ impl Membership {
         let relayed = node.routes.relays.keys().copied();
         let dead = relayed
             .filter(|other| catalog.is_dead(*other) && self.failure_detector.is_silent(*other));
+        // Writes that need all zones fail on a slow node too.
+        let reported = self.nodes_in(&[NodeCondition::Stopping, NodeCondition::Slow]);
+        // Only a direct link tells that these conditions have ended, so those of a node that runs
+        // behind a relay would block its zone for as long as the link is down.
+        let (outdated, stopping): (BTreeSet<NodeId>, _) = reported.into_iter().partition(|other| {
+            node.routes.relays.contains_key(other) && self.reachability.has_relayed(*other)
+        });
+        let ineligible = self.ineligible.keys().copied();
+
         let absent = AbsentNodes {
-            // Writes that need all zones fail on a slow node too.
-            stopping: self.nodes_in(&[NodeCondition::Stopping, NodeCondition::Slow]),
-            unhealthy: self.ineligible.keys().copied().collect(),
+            stopping,
+            unhealthy: ineligible
+                .filter(|other| !outdated.contains(other))
+                .collect(),
             short_of_space: node.nodes_short_of_space(),
             down: node.routes.down.iter().copied().chain(dead).collect(),
         };

@@ -252,3 +252,32 @@ fn forecast_lists_replicas_and_mirrors_only_for_an_alter_that_starts_a_copy() {
     start_alter(&mut world, split.request.clone());
     assert_eq!(forecast_alter(&catalog(&world), &split), []);
 }
+
+#[test]
+fn slow_disk_stops_balancing_only_while_a_direct_link_can_report_its_recovery() {
+    for is_relayed in [false, true] {
+        let policy = Policy {
+            mode: Mode::Sync,
+            ..Policy::default()
+        };
+        let mut world = SimulatedZones::with_zone_size(2, 4, policy);
+        world.connect();
+        let name = || "n5".to_owned();
+        submit(&mut world, NodeRequest::Drain { name: name() }.into());
+        world.run(20_000);
+
+        set_condition(&mut world, 5, NodeCondition::Slow);
+        if is_relayed {
+            world.blocked_links = (0..4).flat_map(|other| [(other, 5), (5, other)]).collect();
+        }
+        world.run(15_000);
+        submit(&mut world, NodeRequest::Resume { name: name() }.into());
+        world.run(20_000);
+
+        let catalog = catalog(&world);
+        let groups = &catalog.keyspaces[&KeyspaceId::DEFAULT].groups;
+        let voters = groups.iter().flat_map(|group| &group.voters);
+        let replicas = voters.filter(|voter| voter.node() == cores::node_id(5));
+        assert_eq!(replicas.count(), if is_relayed { 2 } else { 0 });
+    }
+}
